@@ -12,7 +12,6 @@ pub const CASES: &[Case<()>] = &[
     case("machines with one secret form one cluster across a partition", partition),
     full("machines behind a DNS name wait for each other, and a lost manager is replaced", dns),
     full("containers reach the metadata service only if that is allowed", metadata),
-    full("overlay networks avoid a host's own network, or an alert says so", subnets),
 ];
 
 const ROLES: &str = "node ls --format {{.Status}},{{.ManagerStatus}}";
@@ -124,31 +123,4 @@ fn metadata((): &()) {
     let config = json!({"cluster-peers": ["localhost"], "cluster-managers": 3, "allow-cloud-metadata": true});
     restart_with(&nodes, &config, &[1]);
     assert!(reaches(80));
-}
-
-fn subnets((): &()) {
-    let nodes = Setup::new(2).up();
-    (1..=2).rev().for_each(|number| drop(nodes.cli(number).ok("swarm leave --force")));
-    let cli = nodes.cli(1);
-    for number in [1, 2] {
-        nodes.sh(number, &format!("ip address add 10.0.0.1{number}/24 dev {}", nodes.uplink(number)));
-    }
-    cli.ok("swarm init --advertise-addr 10.0.0.11");
-    cli.ok("network create -d overlay shop");
-    for (network, subnet) in [("ingress", "10.64.0.0/24"), ("shop", "10.64.1.0/24")] {
-        wait::until(subnet, WAIT_TIMEOUT, || {
-            let found = cli.ok(&format!("network inspect {network}"));
-            wait::that(found.contains(subnet), found)
-        });
-    }
-    nodes.sh(2, &format!("ip address add 10.64.1.7/32 dev {}", nodes.uplink(2)));
-    let token = cli.ok("swarm join-token -q worker");
-    nodes.cli(2).ok(&format!("swarm join --data-path-addr 10.64.1.7 --token {token} 10.0.0.11"));
-    wait::until("the alert is raised", WAIT_TIMEOUT, || {
-        let status = cli.try_run(["status"]).out;
-        wait::that(
-            status.contains("Subnet 10.64.1.0/24 of network shop contains the address 10.64.1.7"),
-            status,
-        )
-    });
 }

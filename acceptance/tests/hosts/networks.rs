@@ -12,6 +12,7 @@ pub const CASES: &[Case<()>] = &[
     case("IPv6 clients reach containers that have only IPv4", ipv6_clients),
     case("tenants reach neither each other through ingress nor the ports of host processes", tenants),
     case("no service takes a port of the cluster, of a daemon or of HTTP ingress", reserved_ports),
+    case("container networks avoid the networks of the hosts, or an alert says so", subnets),
     full("a link-local name server resolves names for containers", link_local_dns),
     full("overlay networks and the mesh work behind one-to-one NAT", one_to_one_nat),
     full("a worker and a manager follow a change of their address", address_change),
@@ -117,6 +118,38 @@ fn reserved_ports(_: &()) {
         let refusal = nodes.docker(1).call("POST", "/services/create", &spec).unwrap_err();
         assert!(refusal.contains(reason), "{refusal}");
     }
+}
+
+fn subnets(_: &()) {
+    let nodes = standalone(2);
+    let cli = nodes.cli(1);
+    let connect = |number: usize, link: &str, address: &str| {
+        let add =
+            format!("ip link add {link} up type veth peer name {link}-peer; ip link set {link}-peer up");
+        nodes.sh(number, &format!("{add}; ip address add {address} dev {link}"));
+    };
+    connect(1, "private", "10.0.0.11/16");
+    nodes.sh(1, "for range in 10.1.0.0/16 0.0.0.0/1 128.0.0.0/1; do ip route add $range via 10.0.0.1; done");
+    let compose = nodes.path("compose.yaml");
+    std::fs::write(&compose, format!("services: {{web: {{image: '{IMAGE}'}}}}")).unwrap();
+    cli.ok(&format!("up -d -p shop -f {}", compose.display()));
+    let subnet_of = |network: &str| nodes.docker(1).inspect(network)["IPAM"]["Config"][0]["Subnet"].clone();
+    assert_eq!(["ingress", "shop_default"].map(subnet_of), ["10.2.0.0/20", "10.2.16.0/20"]);
+    let created = cli.try_run("network create -d overlay --subnet 10.1.5.0/24 vpn".split(' '));
+    assert!(created.code == 0 && created.err.contains("overlaps 10.1.0.0/16"), "{created:?}");
+
+    cli.ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));
+    join(&nodes, 2, "worker", "");
+    service_on(&nodes, 2, "far", "-p 8080:80");
+    let status = cli.try_run(["status"]).out;
+    assert!(!status.contains("overlaps"), "{status}");
+    connect(2, "late", "10.2.0.200/29");
+    connect(2, "later", "172.17.9.2/24");
+    for overlap in ["network ingress overlaps 10.2.0.200/29", "network bridge overlaps 172.17.9.0/24"] {
+        await_output(&nodes, 1, "status", overlap);
+        await_output(&nodes, 2, "doctor", overlap);
+    }
+    await_output(&nodes, 1, "doctor", "network ingress overlaps");
 }
 
 fn tenants(_: &()) {

@@ -10,7 +10,8 @@
 //! # Modules
 //!
 //! - Identifiers: [`id`], [`names`], [`digest`], [`mod@reference`], [`platform`].
-//! - Engine objects: [`container`], [`network`], [`endpoint`], [`cluster_volume`], [`build`].
+//! - Engine objects: [`container`], [`network`], [`host_networks`], [`endpoint`], [`cluster_volume`],
+//!   [`build`].
 //! - Cluster objects: [`swarm`], [`node`], [`service`], [`task`], [`secret`], [`overlay`], [`store`].
 //! - Gantry extensions: [`job`], [`function`], [`handover`], [`http_ingress`], [`qos_class`], [`team`],
 //!   [`fault`], [`member`], [`plan`], [`backup`].
@@ -42,6 +43,7 @@ pub mod format;
 pub mod function;
 mod generic_resource;
 pub mod handover;
+pub mod host_networks;
 pub mod http_ingress;
 pub mod id;
 pub mod image_transfer;

@@ -1,5 +1,6 @@
 //! Nodes of the cluster.
 
+use crate::host_networks::HostNetworks;
 use crate::id::NodeId;
 pub use crate::platform::NodePlatform;
 use crate::service::Version;
@@ -325,6 +326,9 @@ pub struct EngineDescription {
     /// TCP addresses on which HTTP ingress listens while a service has routes.
     #[serde(rename = "GantryHTTPIngressListeners", skip_serializing_if = "Vec::is_empty")]
     pub http_ingress_listeners: Vec<SocketAddr>,
+    /// The address ranges that the node uses, other than those of the cluster's overlay networks.
+    #[serde(rename = "GantryNetworks", skip_serializing_if = "crate::is_zero")]
+    pub networks: HostNetworks,
     /// MTU of the node's uplink in bytes.
     #[serde(rename = "GantryMTU", skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,

@@ -96,6 +96,11 @@ impl Subnet {
         Self { address, prefix: prefix.min(width(address)) }
     }
 
+    /// Creates a subnet that contains only `address`.
+    pub fn single(address: IpAddr) -> Self {
+        Self { address, prefix: width(address) }
+    }
+
     /// Creates an IPv4 subnet in a const context. `prefix` must be at most 32.
     pub const fn from_ipv4(address: Ipv4Addr, prefix: u8) -> Self {
         Self { address: IpAddr::V4(address), prefix }
@@ -128,7 +133,7 @@ impl Subnet {
     /// Fails if `text` is neither.
     pub fn parse_range(text: &str) -> Result<Self, InvalidSubnet> {
         match text.parse::<IpAddr>() {
-            Ok(address) => Ok(Self::new(address, width(address))),
+            Ok(address) => Ok(Self::single(address)),
             Err(_) => Self::parse(text).map(Self::network),
         }
     }

@@ -219,9 +219,12 @@ impl Executor for NodeExecutor {
             let key = networks.wireguard_key();
             let key = key
                 .inspect_err(|error| tracing::debug!(error = chain(error), "this node has no WireGuard key"));
-            (networks.uplink_mtu(), key.unwrap_or_default())
+            let used = networks.host_networks().inspect_err(|error| {
+                tracing::warn!(error = chain(error), "failed to list the host's networks");
+            });
+            (networks.uplink_mtu(), key.unwrap_or_default(), used.unwrap_or_default())
         };
-        (description.engine.mtu, description.engine.wireguard_key) =
+        (description.engine.mtu, description.engine.wireguard_key, description.engine.networks) =
             gantry_task::spawn_blocking(data_path).await.unwrap_or_default();
         description
     }

@@ -5,7 +5,10 @@ mod network;
 mod task;
 
 pub use endpoint::allocate_endpoint;
-pub use network::{DEFAULT_POOL, allocate_networks, free_subnet, host_of, node_addresses, subnets_of};
+pub use network::{
+    DEFAULT_POOL, ROUTING_MESH, addresses_of, allocate_networks, free_subnet, host_networks, host_of,
+    overlaps, subnets_of,
+};
 pub use task::TaskNetworks;
 
 use crate::draft::Draft;

@@ -9,7 +9,8 @@
 //!
 //! - State: [`object`], [`change`], [`state`], [`index`], [`labels`] and [`init`].
 //! - Data structures: [`table`], [`radix`], [`number_set`] and [`subnet`].
-//! - Client requests: [`find`], [`validate`], [`reserved_ports`], [`edit`], [`write`](mod@write) and [`error`].
+//! - Client requests: [`find`], [`validate`], [`reserved_ports`], [`edit`], [`write`](mod@write) and
+//!   [`error`].
 //! - Planning: [`plan`](mod@plan) runs the private `allocator`, `orchestrator` and `scheduler`.
 //! - Capacity: [`reservation`].
 //! - Derived views: [`assignment`](mod@assignment), [`status`] and [`usage`].
@@ -115,7 +116,7 @@ pub mod volume_move;
 pub mod volume_standby;
 pub mod write;
 
-pub use allocator::{node_addresses, subnets_of};
+pub use allocator::{ROUTING_MESH, overlaps as subnet_overlaps};
 pub use assignment::{AffectedNodes, Assigner, Assignment, Revision, assignment};
 pub use change::{Change, ChangeError, Precondition, RejectedBatch};
 pub use draft::Plan;

@@ -15,7 +15,7 @@ mod update_strategy;
 pub use crate::error::{Kind, ValidationError};
 pub use data::{config_remove, config_spec, secret_remove, secret_spec};
 pub use job::job_times;
-pub use network::{network_remove, network_spec};
+pub use network::{network_remove, network_spec, network_warnings};
 pub use node::{node_remove, node_update};
 pub(crate) use service::restored_spec;
 pub use service::{returned_spec, service_spec, service_warnings};

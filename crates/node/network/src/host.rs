@@ -10,8 +10,10 @@ use gantry_linux::netlink::route::{LOCAL, MAIN, Route};
 use gantry_linux::netlink::{Message, Socket};
 use gantry_linux::netns::NetNs;
 use gantry_linux::{nft, sysctl};
+use gantry_model::host_networks::HostNetworks;
 use gantry_model::overlay::{IpFamily, Subnet};
 use parking_lot::Mutex;
+use std::collections::HashSet;
 use std::net::{IpAddr, Ipv6Addr};
 use std::os::fd::AsFd;
 
@@ -235,17 +237,26 @@ impl Host {
         self.route(name, |socket| socket.link(name))
     }
 
-    /// Returns the subnets that the node has routes to, excluding default, local and link-local routes.
+    /// Returns the address ranges that the node uses, except on the links that `is_ignored` selects.
     ///
     /// # Errors
     ///
-    /// Fails if the routes cannot be listed.
-    pub fn used_subnets(&self) -> Result<Vec<Subnet>> {
+    /// Fails if links, addresses or routes cannot be listed.
+    pub fn networks(&self, is_ignored: impl Fn(&Link) -> bool) -> Result<HostNetworks> {
         self.route("routes", |socket| {
-            let routes = socket.routes()?;
-            let known =
-                |route: &&Route| route.prefix > 0 && !route.local && !is_link_local(route.destination);
-            Ok(routes.iter().filter(known).map(|r| Subnet::new(r.destination, r.prefix).network()).collect())
+            let links = socket.links()?.into_iter().filter(|link| !is_ignored(link));
+            // A route with several next hops has the link index 0.
+            let links: HashSet<u32> = links.map(|link| link.index).chain([0]).collect();
+            let addresses = socket.addresses()?.into_iter().filter(|address| links.contains(&address.link));
+            let mut connected = Vec::from_iter(addresses.map(|it| Subnet::new(it.ip, it.prefix)));
+            let mut routed = Vec::new();
+            for route in socket.routes()?.into_iter().filter(|route| links.contains(&route.link)) {
+                // Some clouds give an interface a /32, so that its gateway is in no subnet.
+                connected.extend(route.gateway.map(Subnet::single));
+                let ranges = if route.local { &mut connected } else { &mut routed };
+                ranges.push(Subnet::new(route.destination, route.prefix));
+            }
+            Ok(HostNetworks::new(connected, routed))
         })
     }
 

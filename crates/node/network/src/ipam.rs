@@ -1,7 +1,5 @@
-//! IP address management (IPAM): allocates addresses within networks and subnets for new networks. Performs
-//! no I/O.
+//! IP address management (IPAM): allocates addresses within networks. Performs no I/O.
 
-use crate::config::AddressPool;
 use gantry_model::overlay::{IpFamily, Subnet};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -97,14 +95,6 @@ impl Addresses {
     }
 }
 
-/// Returns the first subnet of `family` in `pools` that does not overlap any subnet in `taken`.
-pub fn free_subnet(pools: &[AddressPool], taken: &[Subnet], family: IpFamily) -> Option<Subnet> {
-    pools.iter().filter(|pool| pool.base.family() == family).find_map(|pool| {
-        let size = pool.size.clamp(pool.base.prefix(), family.width());
-        pool.base.first_free(size, taken)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,23 +155,5 @@ mod tests {
         let mut pool = Addresses::new(net("10.0.0.0/24"), Some(net("10.0.0.128/30")));
         assert_eq!(pool.give(&ReservedAddresses::default()), Some(ip("10.0.0.128")));
         assert_eq!(pool.take(ip("10.0.0.5")), Ok(()));
-    }
-
-    #[test]
-    fn a_new_network_avoids_what_is_taken() {
-        let pools = [
-            AddressPool { base: net("172.17.0.0/16"), size: 16 },
-            AddressPool { base: net("192.168.0.0/16"), size: 20 },
-            AddressPool { base: net("fd00:1::/48"), size: 64 },
-        ];
-        let free = |taken: &[&str], family| {
-            let taken: Vec<Subnet> = taken.iter().map(|text| net(text)).collect();
-            free_subnet(&pools, &taken, family)
-        };
-        assert_eq!(free(&[], IpFamily::V4), Some(net("172.17.0.0/16")));
-        assert_eq!(free(&["172.16.0.0/12", "192.168.1.0/24"], IpFamily::V4), Some(net("192.168.16.0/20")));
-        assert_eq!(free(&["0.0.0.0/1", "128.0.0.0/1"], IpFamily::V4), None);
-        assert_eq!(free(&[], IpFamily::V6), Some(net("fd00:1::/64")));
-        assert_eq!(free(&["fd00:1::/63", "0.0.0.0/0"], IpFamily::V6), Some(net("fd00:1:0:2::/64")));
     }
 }

@@ -5,12 +5,13 @@ use crate::definition;
 use crate::drivers;
 use crate::error::{NetworkError, Result};
 use crate::id::random_bytes;
-use crate::ipam::{self, DEFAULT_IPAM, NULL_IPAM};
+use crate::ipam::{DEFAULT_IPAM, NULL_IPAM};
 use crate::networks::{Inner, LocalNetworkState, Networks, addresses_of, bridge_link};
 use crate::options;
 use crate::settings;
 use crate::store::SandboxRecord;
 use gantry_linux::netns::NetNs;
+use gantry_model::host_networks::HostNetworks;
 use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::{IpamConfig, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
@@ -49,18 +50,19 @@ impl Networks {
                 spec.name
             )));
         }
-        self.make(NetworkId::local_from_random(random_bytes()?), now(), spec, &self.host.used_subnets()?)
+        self.make(NetworkId::local_from_random(random_bytes()?), now(), spec, &self.foreign_networks(&[])?)
     }
 
     /// Imports a network from another engine and preserves the network's ID. The network's subnets may
-    /// overlap host routes, because the network was already in use alongside those routes.
+    /// overlap the host's networks, because it was already in use alongside them.
     ///
     /// # Errors
     ///
     /// Fails if the spec is invalid, the name or subnet conflicts with another network, or a kernel, plugin
     /// or file operation fails.
     pub fn import(&self, network: &Network) -> Result<()> {
-        self.make(network.id.clone(), network.created.clone(), network.spec.clone(), &[]).map(drop)
+        self.make(network.id.clone(), network.created.clone(), network.spec.clone(), &HostNetworks::default())
+            .map(drop)
     }
 
     /// Creates this node's instance of a swarm-scoped network that uses a local driver, such as macvlan. The
@@ -79,7 +81,7 @@ impl Networks {
             network.id.clone(),
             network.created.clone(),
             network.spec.clone(),
-            &self.host.used_subnets()?,
+            &self.foreign_networks(&[])?,
         )
         .map(drop)
     }
@@ -118,7 +120,13 @@ impl Networks {
 
     /// Creates a network whose subnets do not overlap the host subnets in `used`. On failure, releases any
     /// resources obtained from plugins.
-    fn make(&self, id: NetworkId, created: String, spec: NetworkSpec, used: &[Subnet]) -> Result<Network> {
+    fn make(
+        &self,
+        id: NetworkId,
+        created: String,
+        spec: NetworkSpec,
+        used: &HostNetworks,
+    ) -> Result<Network> {
         let made = self.make_with_plugins(Network { id: id.clone(), created, spec }, used);
         if made.is_err() && !self.lock().networks.contains_key(&id) {
             self.settle_network(&id);
@@ -127,7 +135,7 @@ impl Networks {
     }
 
     /// Creates a network. Plugins are called with no lock held.
-    fn make_with_plugins(&self, mut network: Network, used: &[Subnet]) -> Result<Network> {
+    fn make_with_plugins(&self, mut network: Network, used: &HostNetworks) -> Result<Network> {
         let spec = &mut network.spec;
         check_name_is_free(&self.lock(), &spec.name)?;
         follow_template(&self.lock(), spec)?;
@@ -156,7 +164,7 @@ impl Networks {
     }
 
     /// Completes and validates a new network, and reserves its name and subnets.
-    fn define(&self, mut network: Network, used: &[Subnet]) -> Result<LocalNetworkState> {
+    fn define(&self, mut network: Network, used: &HostNetworks) -> Result<LocalNetworkState> {
         let mut inner = self.lock();
         check_name_is_free(&inner, &network.spec.name)?;
         self.complete(&inner, &network.id, &mut network.spec, used)?;
@@ -193,7 +201,7 @@ impl Networks {
             taken.retain(|subnet| old.driven.layouts().iter().all(|own| own.subnet != *subnet));
             for config in subnets {
                 let subnet = settings::layout(&config)?.subnet;
-                self.check_free(&network.spec, subnet, &taken, &[])?;
+                self.check_free(&network.spec, subnet, &taken, &HostNetworks::default())?;
                 let configs = &mut network.spec.ipam.config;
                 configs.retain(|other| {
                     Subnet::parse(&other.subnet).is_ok_and(|other| other.family() != subnet.family())
@@ -403,15 +411,6 @@ impl Networks {
         Ok(names.is_empty())
     }
 
-    /// Returns the subnets in use on the host, except the default bridge's subnets. If the state files are
-    /// lost, the bridge interface may still exist. Excluding its subnets prevents the bridge from conflicting
-    /// with itself.
-    fn used_by_others(&self) -> Result<Vec<Subnet>> {
-        let mut used = self.host.used_subnets()?;
-        used.retain(|subnet| !self.link_has(&self.config.default_bridge.link, *subnet));
-        Ok(used)
-    }
-
     /// Returns the subnets of all local and overlay networks.
     fn taken(&self, inner: &Inner) -> Vec<Subnet> {
         let local = inner.networks.values().flat_map(|local| local.driven.layouts());
@@ -425,7 +424,8 @@ impl Networks {
             if settings::config_of(spec, family)?.is_some() {
                 continue;
             }
-            let used = self.used_by_others()?;
+            // If the state files were lost, the bridge still exists and must not conflict with itself.
+            let used = self.foreign_networks(&[&wanted.link])?;
             let mut part = NetworkSpec {
                 enable_ipv4: Some(family == IpFamily::V4),
                 enable_ipv6: Some(family == IpFamily::V6),
@@ -434,6 +434,9 @@ impl Networks {
             let fixed = of_family(&wanted.addresses, family).or_else(|| of_family(&wanted.ranges, family));
             part.ipam.config = fixed.map(own_address).into_iter().collect();
             self.complete(&self.lock(), id, &mut part, &used)?;
+            for warning in part.subnets().filter_map(|(subnet, _)| used.warning(&spec.name, subnet)) {
+                tracing::warn!("{warning}");
+            }
             spec.ipam.driver = part.ipam.driver;
             spec.ipam.config.extend(part.ipam.config);
         }
@@ -441,7 +444,13 @@ impl Networks {
     }
 
     /// Fills in the driver, scope and IPAM configuration, and rejects overlapping subnets.
-    fn complete(&self, inner: &Inner, id: &NetworkId, spec: &mut NetworkSpec, used: &[Subnet]) -> Result<()> {
+    fn complete(
+        &self,
+        inner: &Inner,
+        id: &NetworkId,
+        spec: &mut NetworkSpec,
+        used: &HostNetworks,
+    ) -> Result<()> {
         if spec.driver.is_empty() {
             spec.driver = "bridge".into();
         }
@@ -472,12 +481,11 @@ impl Networks {
                     config.clone()
                 }
                 None => {
-                    let pools = self.pools(inner, id, family);
-                    let occupied: Vec<Subnet> = taken.iter().chain(used).copied().collect();
-                    let free = match size {
-                        Some(size) => pools.iter().find_map(|pool| pool.base.first_free(size, &occupied)),
-                        None => ipam::free_subnet(&pools, &occupied, family),
+                    let sized = |pool: AddressPool| {
+                        (pool.base, size.unwrap_or(pool.size.clamp(pool.base.prefix(), family.width())))
                     };
+                    let pools = Vec::from_iter(self.pools(inner, id, family).into_iter().map(sized));
+                    let free = used.free_subnet(&pools, &taken);
                     let subnet = free.ok_or(NetworkError::PoolsExhausted)?.to_string();
                     IpamConfig { subnet, ..IpamConfig::default() }
                 }
@@ -509,13 +517,13 @@ impl Networks {
         pools
     }
 
-    /// Rejects a subnet that overlaps another network or a host route.
+    /// Rejects a subnet that overlaps another network, or one that the host is connected to.
     fn check_free(
         &self,
         spec: &NetworkSpec,
         subnet: Subnet,
         taken: &[Subnet],
-        used: &[Subnet],
+        used: &HostNetworks,
     ) -> Result<()> {
         let overlap = |other: String| NetworkError::Overlap { subnet: subnet.to_string(), other };
         if let Some(other) = taken.iter().find(|other| other.overlaps(subnet)) {
@@ -524,8 +532,8 @@ impl Networks {
         let may_share = drivers::named(&spec.driver).shares_subnets();
         let link = spec.options.get("com.docker.network.bridge.name");
         let own = link.is_some_and(|link| self.link_has(link, subnet));
-        match used.iter().find(|other| other.overlaps(subnet)) {
-            Some(other) if !may_share && !own => Err(overlap(format!("host route {other}"))),
+        match used.connected_in(subnet) {
+            Some(other) if !may_share && !own => Err(overlap(format!("the host's network {other}"))),
             _ => Ok(()),
         }
     }

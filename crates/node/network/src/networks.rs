@@ -9,6 +9,7 @@ mod dns_supervision;
 mod forwarding;
 mod monitor;
 mod probing;
+mod subnets;
 
 use crate::config::NetworkConfig;
 use crate::dns::Dns;

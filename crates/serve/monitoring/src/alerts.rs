@@ -16,6 +16,7 @@ mod plans;
 mod reboot;
 mod routes;
 pub mod rules;
+mod subnets;
 mod volumes;
 mod webhook;
 

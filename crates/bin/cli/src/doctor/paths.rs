@@ -154,7 +154,7 @@ fn of_check(check: &NetworkCheck) -> Finding {
 }
 
 /// Converts an alert to a `gantry doctor` finding. Handles only alerts about the HTTP ingress, certificates,
-/// jobs or clocks.
+/// subnets, jobs or clocks.
 fn of_alert(alert: &Alert) -> Option<Finding> {
     let (what, remedy) = (alert.summary.clone(), alert.advice.clone());
     match alert.rule.as_str() {
@@ -164,6 +164,7 @@ fn of_alert(alert: &Alert) -> Option<Finding> {
             "services are not reachable by hostname on this node",
             &remedy,
         )),
+        "SubnetOverlap" => Some(Finding::fail("subnet", what, "packets reach the wrong network", &remedy)),
         "JobFails" => Some(Finding::fail("job", what, "the job does not complete", &remedy)),
         "JobStuck" | "JobLate" => {
             Some(Finding::warn("job", what, "the job does not complete on time", &remedy))

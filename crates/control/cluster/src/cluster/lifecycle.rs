@@ -223,13 +223,7 @@ impl Cluster {
             ClusterMode::MultiNode => Addresses::asked(&request)?,
             ClusterMode::SingleNode => Addresses::single_node(),
         };
-        let mut founding =
-            BootstrapData::new(&request, spec, self.shared.config.timing.certificate_validity)?;
-        if request.default_addr_pool.is_empty() {
-            let given = [address::host(&addresses.advertise), &addresses.data_path].map(str::parse);
-            let own = given.into_iter().flatten().chain(address::outgoing(None));
-            founding.record.cluster.default_addr_pool = vec![init::default_pool(own).to_owned()];
-        }
+        let founding = BootstrapData::new(&request, spec, self.shared.config.timing.certificate_validity)?;
         let id = founding.identity.subject.node_id.clone();
         let settings = addresses.settings(&founding.identity);
         let mut store = Description::asked(&request.store, StoreKey::new(&founding.record))?;
@@ -275,11 +269,20 @@ impl Cluster {
             raft.initialize(&settings.advertise).await?;
         }
         manager.store.wait_leader(JOIN_TIMEOUT).await?;
-        let first = new_node(settings.node_id.clone(), NodeRole::Manager, founding.request.availability);
+        let mut first = new_node(settings.node_id.clone(), NodeRole::Manager, founding.request.availability);
+        // The ingress network may get its subnet before the node's agent has reported anything.
+        first.description.engine.networks = self.shared.config.executor.describe().await.engine.networks;
+        first.data_path_addr.clone_from(&settings.data_path);
         let ingress = NetworkId::from_random(
             random().map_err(|e| Error::from_cause("generate the ingress network ID", &e))?,
         );
         manager.store.propose(init::cluster_created(founding.record, first, ingress)).await?;
+        let state = manager.store.read();
+        for network in state.networks().iter() {
+            for warning in validate::network_warnings(&state, &network.network.spec) {
+                tracing::warn!("{warning}");
+            }
+        }
         node.save().await?;
         // Wait so that the node can accept tasks by the user's next command.
         wait_joined(node).await.map_err(|_| {

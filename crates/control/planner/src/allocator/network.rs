@@ -5,9 +5,10 @@ use crate::draft::Draft;
 use crate::object::ClusterNetwork;
 use crate::state::State;
 use crate::subnet::hosts;
+use gantry_model::host_networks::{HostNetworks, Overlap};
 use gantry_model::network::IpamConfig;
 use gantry_model::node::Node;
-use gantry_model::overlay::{IpFamily, Subnet};
+use gantry_model::overlay::{IpFamily, MESH_POOL, Subnet};
 use gantry_model::subnet::unique_local;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -19,8 +20,8 @@ const FIRST_VNI: u32 = 4097;
 const LAST_VNI: u32 = (1 << 24) - 1;
 /// Default address pool for subnets. Matches Docker.
 pub const DEFAULT_POOL: &str = "10.0.0.0/8";
-/// Assumed prefix lengths of the hosts' own networks, for IPv4 and IPv6.
-const HOST_NETWORK_PREFIX_LENS: [u8; 2] = [16, 64];
+/// The other private ranges (RFC 1918), for a cluster whose nodes use all of the default pool.
+const SPARE_POOLS: [&str; 2] = ["172.16.0.0/12", "192.168.0.0/16"];
 /// IPv4 subnet prefix length, unless the cluster spec sets one.
 const DEFAULT_PREFIX_LEN: u8 = 24;
 /// IPv6 subnet prefix length (RFC 4291, section 2.5.4).
@@ -88,21 +89,11 @@ fn give_subnets(state: &State, network: &mut ClusterNetwork) {
     }
 }
 
-/// Returns the first free subnet that contains no node address. `prefix` overrides the default length.
-///
-/// Prefers subnets that also avoid each node's presumed LAN (see `HOST_NETWORK_PREFIX_LENS`). Subnets from
-/// the default pool 10.0.0.0/8 would otherwise soon overlap a LAN and make it unreachable from containers.
+/// Returns a free subnet that avoids the networks of all nodes. `prefix` overrides the default length.
 pub fn free_subnet(state: &State, family: IpFamily, prefix: Option<u8>) -> Option<Subnet> {
     let (pools, default_prefix) = pools(state, family);
-    let avoiding = |nodes: BTreeSet<Subnet>| {
-        let mut taken = subnets_in_use(state);
-        taken.extend(nodes);
-        pools
-            .iter()
-            .find_map(|pool| pool.first_free(prefix.unwrap_or(default_prefix.max(pool.prefix())), &taken))
-    };
-    avoiding(around_nodes(state, |family| HOST_NETWORK_PREFIX_LENS[family as usize]))
-        .or_else(|| avoiding(around_nodes(state, IpFamily::width)))
+    let sized = |pool: Subnet| (pool, prefix.unwrap_or(default_prefix.max(pool.prefix())));
+    host_networks(state).free_subnet(&Vec::from_iter(pools.into_iter().map(sized)), &subnets_in_use(state))
 }
 
 /// Returns the address pools and subnet prefix length for an address family.
@@ -114,8 +105,11 @@ fn pools(state: &State, family: IpFamily) -> (Vec<Subnet>, u8) {
     match family {
         IpFamily::V4 => {
             let size = cluster.and_then(|cluster| u8::try_from(cluster.subnet_size).ok());
-            let default = || Subnet::parse(DEFAULT_POOL).into_iter().collect();
-            (some_or(asked, default), size.filter(|size| *size != 0).unwrap_or(DEFAULT_PREFIX_LEN))
+            let mut pools = some_or(asked, || Subnet::parse(DEFAULT_POOL).into_iter().collect());
+            if matches!(pools[..], [only] if Ok(only) == Subnet::parse(DEFAULT_POOL)) {
+                pools.extend(SPARE_POOLS.into_iter().flat_map(Subnet::parse));
+            }
+            (pools, size.filter(|size| *size != 0).unwrap_or(DEFAULT_PREFIX_LEN))
         }
         IpFamily::V6 => {
             let own = || cluster.map(|cluster| unique_local(cluster.id.as_str())).into_iter().collect();
@@ -128,20 +122,39 @@ fn some_or(asked: Vec<Subnet>, default: impl FnOnce() -> Vec<Subnet>) -> Vec<Sub
     if asked.is_empty() { default() } else { asked }
 }
 
-/// Returns the subnets of the given prefix length that contain a node address.
-fn around_nodes(state: &State, prefix: impl Fn(IpFamily) -> u8) -> BTreeSet<Subnet> {
-    node_addresses(state)
-        .map(|(_, ip)| Subnet::new(ip, prefix(IpFamily::from_address(ip))).network())
-        .collect()
+/// Returns the address ranges that the nodes use.
+pub fn host_networks(state: &State) -> HostNetworks {
+    let nodes = || state.nodes().iter();
+    let routed = nodes().flat_map(|node| node.description.engine.networks.routed.iter().copied());
+    HostNetworks::new(nodes().flat_map(|node| connected(node)), routed)
 }
 
-/// Returns each node's control and data path addresses.
-pub fn node_addresses(state: &State) -> impl Iterator<Item = (&Node, IpAddr)> {
-    state.nodes().iter().flat_map(|node| {
-        let addresses =
-            [&node.status.addr, &node.data_path_addr].into_iter().filter_map(|text| host_of(text));
-        addresses.map(move |address| (node.as_ref(), address))
-    })
+/// Returns the networks that a node is connected to. Its cluster addresses count too, even if they belong to
+/// a NAT gateway, because the other nodes must reach them.
+fn connected(node: &Node) -> impl Iterator<Item = Subnet> {
+    node.description.engine.networks.connected.iter().copied().chain(addresses_of(node).map(Subnet::single))
+}
+
+/// Returns a node's control and data path addresses.
+pub fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
+    [&node.status.addr, &node.data_path_addr].into_iter().filter_map(|text| host_of(text))
+}
+
+/// The name under which [`overlaps`] reports the fixed subnet of the routing mesh. No network can have it.
+pub const ROUTING_MESH: &str = "(routing mesh)";
+
+/// Returns the overlay networks that overlap a network that a node is connected to, each with one such node.
+/// A new subnet avoids the nodes, but nodes and their interfaces come and go.
+pub fn overlaps(state: &State) -> Vec<(Overlap, &Node)> {
+    let all = host_networks(state);
+    let overlays = state.networks().iter().filter(|network| !network.is_of_nodes());
+    let overlaps = overlays
+        .filter_map(|network| subnets_of(network).find_map(|it| all.overlap(&network.network.spec.name, it)));
+    let with_node = |overlap: Overlap| {
+        let node = state.nodes().iter().find(|node| connected(node).any(|it| it == overlap.connected))?;
+        Some((overlap, node.as_ref()))
+    };
+    overlaps.chain(all.overlap(ROUTING_MESH, MESH_POOL)).filter_map(with_node).collect()
 }
 
 /// Parses an IP address, ignoring an optional port.

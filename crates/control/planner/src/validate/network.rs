@@ -1,7 +1,7 @@
 //! Network validation.
 
 use super::{ValidationError, check_dns_name, is_taken, needed_by_releases, spec};
-use crate::allocator::{free_subnet, is_reached_by_nodes, node_addresses, subnets_of};
+use crate::allocator::{addresses_of, free_subnet, host_networks, is_reached_by_nodes, subnets_of};
 use crate::eligibility::is_named;
 use crate::index::is_live;
 use crate::object::ClusterNetwork;
@@ -88,6 +88,26 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
     }
     check_families(&wanted)?;
     Ok(wanted)
+}
+
+/// Returns warnings about the subnets that an overlay network has, or would get if it were created now.
+pub fn network_warnings(state: &State, wanted: &NetworkSpec) -> Vec<String> {
+    if !matches!(wanted.driver.as_str(), "" | "overlay") {
+        return Vec::new();
+    }
+    let (used, name) = (host_networks(state), &wanted.name);
+    let warning = |family: IpFamily| {
+        let asked = wanted.subnets().map(|(subnet, _)| subnet).find(|subnet| subnet.family() == family);
+        let explicit = asked.filter(|subnet| !subnet.is_unspecified());
+        match explicit.or_else(|| free_subnet(state, family, asked.map(Subnet::prefix))) {
+            Some(subnet) => used.warning(name, subnet),
+            None => Some(format!(
+                "network {name} cannot be used, because the cluster's address pools have no free {family} \
+                 subnet. Remove an unused network, or specify a subnet"
+            )),
+        }
+    };
+    wanted.families().into_iter().filter_map(warning).collect()
 }
 
 /// Rejects subnets that would have no effect: a second subnet of the same address family, or a subnet of a
@@ -183,7 +203,8 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Validation
              that of network {name}"
         )));
     }
-    if let Some((node, address)) = node_addresses(state).find(|(_, address)| subnet.contains(*address)) {
+    let mut addresses = state.nodes().iter().flat_map(|node| addresses_of(node).map(move |it| (node, it)));
+    if let Some((node, address)) = addresses.find(|(_, address)| subnet.contains(*address)) {
         return Err(ValidationError::Precondition(format!(
             "invalid pool request: subnet {subnet} contains address {address} of node {}, so containers \
              would be unable to reach that node",

@@ -1,16 +1,17 @@
 //! Tests for network allocation and the network state in node assignments.
 
 use crate::world::{World, node, replicated};
+use gantry_model::host_networks::HostNetworks;
 use gantry_model::id::{NetworkId, ReportedContainerId, ServiceId};
 use gantry_model::network::{ConfigFrom, Ipam, IpamConfig, NetworkSpec};
 use gantry_model::node::NodeState;
-use gantry_model::overlay::{OverlayState, Transport};
+use gantry_model::overlay::{OverlayState, Subnet, Transport};
 use gantry_model::service::{
     EndpointMode, EndpointSpec, NetworkAttachmentConfig, PortConfig, PublishMode, ServiceMode, ServiceSpec,
     UpdateState,
 };
 use gantry_model::task::{TaskContainerStatus, TaskState, TaskStatus};
-use gantry_planner::{Assigner, Change, Object, assignment, validate};
+use gantry_planner::{Assigner, Change, Object, assignment, subnet_overlaps, validate};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -82,13 +83,60 @@ fn subnets_are_looked_for_where_no_node_is() {
     let subnet_of = |world: &World, id: &NetworkId| {
         world.state.network(id).expect("the network").network.spec.ipam.config[0].subnet.clone()
     };
-    assert_eq!([subnet_of(&world, &ids[0]), subnet_of(&world, &ids[1])], ["10.1.0.0/24", "10.1.1.0/24"]);
+    assert_eq!([subnet_of(&world, &ids[0]), subnet_of(&world, &ids[1])], ["10.1.1.0/24", "10.1.2.0/24"]);
     let refused = gantry_planner::validate::network_spec(
         &world.state,
         NetworkSpec { name: "c".into(), ..subnet("10.0.2.0/23") },
     );
     let sentence = refused.expect_err("a node is in it").to_string();
     assert!(sentence.contains("10.0.2.0/23 contains address 10.0.3.7 of node"), "{sentence}");
+}
+
+fn set_host_networks(world: &mut World, number: usize, connected: &[&str], routed: &[&str]) {
+    let parse = |all: &[&str]| Vec::from_iter(all.iter().map(|text| Subnet::parse(text).expect("a range")));
+    let networks = HostNetworks::new(parse(connected), parse(routed));
+    world.change_node(number, |node| node.description.engine.networks = networks);
+}
+
+#[test]
+fn subnets_avoid_the_networks_of_every_node() {
+    let private = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"];
+    for (connected, routed, expected, warnings) in [
+        (&["10.0.0.11/16"][..], &[][..], ["10.1.0.0/24", "10.1.1.0/24"], 0),
+        (&["10.0.0.11/8"], &[], ["172.16.0.0/24", "172.16.1.0/24"], 0),
+        (&[], &private[..1], ["172.16.0.0/24", "172.16.1.0/24"], 0),
+        (&["10.0.0.11/16"], &private, ["10.1.0.0/24", "10.1.1.0/24"], 1),
+        (&private, &[], ["", ""], 1),
+    ] {
+        let mut world = World::new(2);
+        set_host_networks(&mut world, 2, connected, routed);
+        assert_eq!(validate::network_warnings(&world.state, &NetworkSpec::default()).len(), warnings);
+        world.create_network("a", NetworkSpec::default());
+        world.settle();
+        let subnet_of = |name| {
+            world.state.network_named(name).expect("the network").network.spec.ipam.config[0].subnet.as_str()
+        };
+        assert_eq!(["ingress", "a"].map(subnet_of), expected, "{connected:?} {routed:?}");
+        assert!(subnet_overlaps(&world.state).is_empty());
+    }
+}
+
+#[test]
+fn an_explicit_subnet_is_kept_and_overlaps_with_connected_networks_are_reported() {
+    let mut world = World::new(2);
+    let overlaps = |world: &World| {
+        let all = subnet_overlaps(&world.state).into_iter();
+        BTreeSet::from_iter(all.map(|(it, node)| format!("{} {}", it.network, node.description.hostname)))
+    };
+    set_host_networks(&mut world, 1, &["10.7.0.2/16"], &["10.8.0.0/16"]);
+    for (name, text) in [("lan", "10.7.1.0/24"), ("vpn", "10.8.1.0/24")] {
+        assert!(validate::network_warnings(&world.state, &subnet(text))[0].contains(text));
+        world.create_network(name, subnet(text));
+    }
+    world.settle();
+    assert_eq!(Vec::from_iter(overlaps(&world)), ["lan host1"]);
+    set_host_networks(&mut world, 2, &["10.0.0.11/16", "198.18.0.1/30"], &[]);
+    assert_eq!(Vec::from_iter(overlaps(&world)), ["(routing mesh) host2", "ingress host2", "lan host1"]);
 }
 
 #[test]

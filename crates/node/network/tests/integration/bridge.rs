@@ -89,6 +89,40 @@ fn a_configuration_holds_for_the_networks_that_follow_it() {
 }
 
 #[test]
+fn bridges_avoid_the_networks_of_the_host() {
+    let mut world = World::new(1);
+    let route = |world: &World, range: &str| {
+        let range = gantry_model::overlay::Subnet::parse(range).expect("a range");
+        let direct = gantry_linux::netlink::route::Route::on_link(range.address(), range.prefix(), 0);
+        let route = gantry_linux::netlink::route::Route { gateway: Some(CLIENT.into()), ..direct };
+        let mut socket = inside(&world.node(1).netns, gantry_linux::netlink::Socket::route).expect("socket");
+        socket.request(route.add()).expect("route");
+    };
+    for range in ["0.0.0.0/1", "128.0.0.0/1", "172.18.0.0/16"] {
+        route(&world, range);
+    }
+    world.nodes[0].open();
+    let (node, networks) = (world.node(1), world.node(1).networks());
+    let create = |name: &str, subnet: &str| {
+        let made = networks.create(network(name, subnet)).expect("a network");
+        (made.spec.ipam.config[0].subnet.clone(), networks.subnet_warnings(&made.id).len())
+    };
+    assert_eq!(create("free", ""), ("172.19.0.0/16".into(), 0));
+    assert_eq!(create("explicit", "172.18.0.0/24"), ("172.18.0.0/24".into(), 1));
+    route(&world, "172.16.0.0/12");
+    assert_eq!(create("other-pool", ""), ("192.168.0.0/20".into(), 0));
+    route(&world, "192.168.0.0/16");
+    assert_eq!(create("routed", ""), ("172.20.0.0/16".into(), 1));
+    networks.create(network("lan", "192.168.88.0/25")).expect_err("the host is connected to it");
+
+    assert_eq!(networks.bridge_overlaps().expect("overlaps"), []);
+    node.add_address(Ipv4Addr::new(172, 19, 7, 2), 24);
+    let overlaps = networks.bridge_overlaps().expect("overlaps");
+    let overlaps = Vec::from_iter(overlaps.iter().map(|it| format!("{} {}", it.network, it.connected)));
+    assert_eq!(overlaps, ["free 172.19.7.0/24"]);
+}
+
+#[test]
 fn networks_are_isolated_from_each_other() {
     isolation(&[("net/bridge/bridge-nf-call-iptables", "1")]);
 }

@@ -165,7 +165,8 @@ async fn create(
     if spec.name.is_empty() {
         return Err(ApiError::bad_request("network name is missing"));
     }
-    let warnings: Vec<String> = gantry_network::drivers::ignored(&spec).into_iter().chain(ignored).collect();
+    let mut warnings: Vec<String> =
+        gantry_network::drivers::ignored(&spec).into_iter().chain(ignored).collect();
     for warning in &warnings {
         // Log the warning, because the Docker CLI does not display it.
         tracing::warn!(
@@ -174,11 +175,13 @@ async fn create(
             "ignoring an unsupported setting while creating the network"
         );
     }
-    let id = if spec.driver == "overlay" || spec.scope == "swarm" {
+    let (id, of_subnets) = if spec.driver == "overlay" || spec.scope == "swarm" {
         if daemon.networks.inspect(&spec.name).is_ok_and(|network| network.spec.name == spec.name) {
             return Err(ApiError::conflict(format!("network with name {} already exists", spec.name)));
         }
-        daemon.create_cluster_network(spec).await?
+        let state = daemon.cluster.known_state().unwrap_or_default();
+        let of_subnets = gantry_planner::validate::network_warnings(&state, &spec);
+        (daemon.create_cluster_network(spec).await?, of_subnets)
     } else {
         if gantry_auth::lookup::cluster_network(&daemon.authorizer, &spec.name)
             .await?
@@ -186,10 +189,14 @@ async fn create(
         {
             return Err(ApiError::conflict(format!("network with name {} already exists", spec.name)));
         }
-        let network = blocking(&daemon, move |networks| networks.create(spec)).await?;
+        let (of_subnets, network) = blocking(&daemon, move |networks| {
+            networks.create(spec).map(|network| (networks.subnet_warnings(&network.id), network))
+        })
+        .await?;
         publish(&daemon, "create", &network);
-        network.id.to_string()
+        (network.id.to_string(), of_subnets)
     };
+    warnings.extend(of_subnets.into_iter().inspect(|warning| tracing::warn!("{warning}")));
     stream::with_status(StatusCode::CREATED, &NetworkCreateResponse { id, warning: warnings.join("; ") })
 }
 

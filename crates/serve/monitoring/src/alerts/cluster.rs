@@ -51,7 +51,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(super::plans::evaluate(&state, monitor.cluster.now()));
         alerts.extend(monitor.cluster.known_distributed_images().iter().filter_map(image_at_risk));
         alerts.extend(super::fleet::evaluate(&state));
-        alerts.extend(super::fleet::subnet_overlaps(&state));
+        alerts.extend(super::subnets::of_cluster(&state));
         alerts.extend(invalid_services(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
         let mut loops = monitor.alerts.crash_loops.lock();

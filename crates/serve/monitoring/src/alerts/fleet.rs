@@ -1,7 +1,7 @@
-//! Alerts for node pools, for cluster-wide upgrades and reboots, and for nodes in a subnet that is in use.
+//! Alerts for node pools, and for cluster-wide upgrades and reboots.
 
 use super::{Alert, Severity};
-use gantry_planner::{State, node_addresses, subnets_of};
+use gantry_planner::State;
 use gantry_resources::node_pool::{MachinePhase, NodePool};
 use gantry_resources::node_rollout::{NodeRollout, OperationState};
 
@@ -40,24 +40,4 @@ pub(super) fn evaluate(state: &State) -> Vec<Alert> {
         alerts.push(alert.summary(format!("The cluster {action} has stopped: {message}.")).advice(advice));
     }
     alerts
-}
-
-/// A new network avoids the nodes, but a new node may have any address.
-pub(super) fn subnet_overlaps(state: &State) -> Vec<Alert> {
-    let addresses = Vec::from_iter(node_addresses(state));
-    let alerts = state.networks().iter().filter_map(|network| {
-        let (subnet, (node, address)) = subnets_of(network)
-            .find_map(|subnet| Some((subnet, addresses.iter().find(|it| subnet.contains(it.1))?)))?;
-        let (name, node) = (&network.network.spec.name, &node.description.hostname);
-        let summary = format!(
-            "Subnet {subnet} of network {name} contains the address {address} of node {node}, so published \
-             ports and connections to the node's own network may fail."
-        );
-        let flag = if network.network.spec.ingress { " --ingress" } else { "" };
-        let advice = format!(
-            "Remove the network, and create it again with `gantry network create -d overlay{flag} {name}`"
-        );
-        Some(Alert::new("SubnetOverlap", Severity::Critical, name).summary(summary).advice(advice))
-    });
-    alerts.collect()
 }

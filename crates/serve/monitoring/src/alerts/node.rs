@@ -24,6 +24,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     alerts.extend(certificates(monitor, limits));
     alerts.extend(http_ingress(monitor));
     alerts.extend(networking(monitor));
+    alerts.extend(super::subnets::of_node(monitor));
     alerts.extend(controllers(monitor));
     alerts.extend(job_trace(monitor));
     alerts.extend(faults(monitor));

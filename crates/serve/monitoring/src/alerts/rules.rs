@@ -23,7 +23,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("NodeRebooted", "The node has rebooted in the last 10 minutes, and not because of `gantry cluster reboot`"),
     ("DrainIncomplete", "A node is drained but still runs a one-off task that writes to a volume"),
     ("PathBroken", "Two nodes cannot reach each other over the overlay network"),
-    ("SubnetOverlap", "The subnet of an overlay network contains the address of a node"),
+    ("SubnetOverlap", "The subnet of a bridge or overlay network overlaps a network that a node is connected to"),
     ("TasksMissing", "A service has had fewer replicas than desired for longer than the configured number of seconds"),
     ("TaskFails", "A service is in a crash loop. The alert fires when the number of task failures in the last 10 minutes reaches the limit. The alert resolves when every replica is stable. A replica is stable once it has run for at least 30 seconds and at least twice as long as any failed task ran"),
     ("UpdateFailed", "A service update has failed"),

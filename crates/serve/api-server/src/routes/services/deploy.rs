@@ -53,6 +53,9 @@ pub async fn check(
     let mut admission = Admission::new(&daemon, &principal, &state, &name, true);
     for spec in std::mem::take(&mut request.networks) {
         let about = about(ObjectKind::Network, &spec.name);
+        if state.network_named(&spec.name).is_none() {
+            admission.response.warnings.extend(gantry_planner::validate::network_warnings(&state, &spec));
+        }
         admission.copy.network(spec).map_err(about)?;
     }
     for spec in std::mem::take(&mut request.secrets) {
