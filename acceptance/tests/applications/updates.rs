@@ -14,6 +14,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a bad version is taken back", bad_version),
     full("an application stays when its node makes a swarm", becomes_a_swarm),
     full("Docker's client scales a service, and nothing else changes", scaled_by_docker),
+    full("a service update runs the image that the same tag now names", moved_tag),
 ];
 
 /// Cases that are also run on three nodes.
@@ -64,6 +65,24 @@ services:
     assert_ne!(docker.ok("ps --quiet --filter name=shop-db-2"), "", "the second one has its name");
     let outside = std::net::TcpStream::connect((bench.nodes.address(1), 8080));
     assert!(outside.is_err(), "the port is open for everybody");
+}
+
+fn moved_tag(bench: &Fixture) {
+    let (docker, gantry) = (bench.nodes.docker(1), bench.gantry());
+    docker.ok("create --name base sample:1");
+    let build =
+        |version: &str| docker.ok_args(&["commit", "-c", &format!("ENV BUILD={version}"), "base", "x:dev"]);
+    build("1");
+    bench.up("services: {web: {image: 'x:dev', init: true, command: sleep 1000}}");
+    let update = "service update -d --no-resolve-image --force --image x:dev app_web";
+    for (client, version) in [(docker, "2"), (&gantry, "3")] {
+        let image = build(version);
+        client.ok(update);
+        wait::until("the new image runs", acceptance::cluster::WAIT_TIMEOUT, || {
+            let running = docker.ok(&format!("ps -q --filter ancestor={image}"));
+            wait::that(!running.is_empty(), docker.ok("ps"))
+        });
+    }
 }
 
 fn order(bench: &Fixture) {

@@ -14,7 +14,7 @@ use crate::daemon::{Daemon, Shared};
 use crate::routing::{Routes, get, post};
 use gantry_api::config::host_options;
 use gantry_api::filters::Filters;
-use gantry_auth::resource::sees_service;
+use gantry_auth::resource::{Resource, sees_service};
 use gantry_auth::{PinnedId, Principal, admission};
 use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
 use gantry_endpoints::applications::{AbortServiceUpdate, PromoteService, WaitUntilSettled};
@@ -246,6 +246,11 @@ async fn update(
         // A rollback ignores the spec.
         if !call.is_own_client && rollback == Rollback::No {
             ignored.extend(extensions::complete(&mut spec, &old)?);
+            // A user who may only restart the service must not change its image.
+            if principal.may(&Resource::service(&old).operation(Verb::Update)) {
+                let resolve = |name: &str| daemon.images.resolve(name).ok().map(|id| id.to_string());
+                ignored.extend(extensions::follow_tag(&mut spec, &old, resolve));
+            }
         }
         match rollback {
             Rollback::No => {

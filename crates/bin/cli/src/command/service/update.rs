@@ -167,6 +167,10 @@ pub async fn update(
         if current.text("Spec.TaskTemplate.ContainerSpec.Image") != container.image {
             container.image_id.clear();
             spec.task_template.placement.platforms.clear();
+        } else if arguments.image.is_some() && !container.image_id.is_empty() {
+            // The tag may have moved since the service was pinned to a local image.
+            let image = object(Kind::Image, &container.image, false, context).await;
+            container.image_id = image.map(|image| image.text("Id").to_owned()).unwrap_or_default();
         }
         container.secrets.retain(|s| !arguments.secret_rm.contains(&s.secret_name));
         for secret in files::secrets(&arguments.secret_add, context).await? {

@@ -68,6 +68,26 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>
     Ok(warnings)
 }
 
+/// If an update forces a restart of a service that is pinned to an image ID, pins it to the image that
+/// `resolve` now finds under the same name. Returns a warning if that is another image.
+///
+/// With Docker, such an update runs the tag's current image. A Docker client cannot ask for that in any other
+/// way, because `--image` with the same name leaves the spec unchanged.
+pub fn follow_tag(
+    spec: &mut ServiceSpec,
+    service: &Service,
+    resolve: impl FnOnce(&str) -> Option<String>,
+) -> Option<String> {
+    let (new, old) = (&mut spec.task_template, &service.spec.task_template);
+    let (is_forced, pinned) = (new.force_update != old.force_update, &old.container_spec.as_ref()?.image_id);
+    let container = new.container_spec.as_mut()?;
+    if !is_forced || pinned.is_empty() || container.image_id != *pinned {
+        return None;
+    }
+    container.image_id = resolve(&container.image).filter(|id| id != pinned)?;
+    Some(format!("{} now names the image {}, which the new tasks run", container.image, container.image_id))
+}
+
 /// Copies the service's swap settings into a spec from a client older than API 1.52, which introduced them.
 pub fn keep_swap(spec: &mut ServiceSpec, service: &Service) {
     let (new, old) = (&mut spec.task_template.resources, &service.spec.task_template.resources);
@@ -179,6 +199,22 @@ mod tests {
             deployed(ContainerSpec { image: "app-web:latest".into(), ..ContainerSpec::default() }).spec;
         complete(&mut sent, &now).unwrap();
         assert_eq!(sent, now.spec);
+    }
+
+    #[test]
+    fn only_a_forced_update_follows_the_tag_to_another_image() {
+        let known = ContainerSpec { image: "x:dev".into(), ..ContainerSpec::default() };
+        let now = deployed(ContainerSpec { image_id: "sha256:1".into(), ..known.clone() });
+        for (force_update, tagged, expected) in
+            [(1, Some("sha256:2"), "sha256:2"), (0, Some("sha256:2"), "sha256:1"), (1, None, "sha256:1")]
+        {
+            let mut sent = deployed(known.clone()).spec;
+            sent.task_template.force_update = force_update;
+            complete(&mut sent, &now).unwrap();
+            let warning = follow_tag(&mut sent, &now, |_| tagged.map(str::to_owned));
+            assert_eq!(sent.task_template.container_spec.unwrap().image_id, expected);
+            assert_eq!(warning.is_some(), expected == "sha256:2");
+        }
     }
 
     #[test]
