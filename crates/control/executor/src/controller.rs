@@ -367,7 +367,7 @@ impl Controller {
         let service = &self.context.task.service_name;
         let command = match self.lifecycle() {
             Lifecycle::Swarm => format!("gantry service update --force {service}"),
-            Lifecycle::Compose | Lifecycle::Once => "gantry compose start".to_owned(),
+            Lifecycle::Compose | Lifecycle::OneOff | Lifecycle::Once => "gantry compose start".to_owned(),
         };
         let reason = format!(
             "the container belongs to a task of service {service}, and that task has terminated. To get a \
@@ -847,7 +847,9 @@ impl TaskController for Controller {
         state.lease_expired
             || match self.lifecycle() {
                 Lifecycle::Swarm => went_down && self.context.task.work.is_some(),
-                Lifecycle::Compose => went_down || self.is_abandoned.load(Ordering::Relaxed),
+                Lifecycle::Compose | Lifecycle::OneOff => {
+                    went_down || self.is_abandoned.load(Ordering::Relaxed)
+                }
                 Lifecycle::Once => false,
             }
     }

@@ -12,7 +12,7 @@ use gantry_model::container::Mount;
 use gantry_model::duration;
 use gantry_model::job::is_transient;
 use gantry_model::node::Node;
-use gantry_model::service::{Lifecycle, PublishMode, Service, ServiceMode};
+use gantry_model::service::{PublishMode, Service, ServiceMode};
 use gantry_model::task::{Task, TaskState};
 use gantry_model::time::Time;
 use gantry_resources::node_rollout::OperationState;
@@ -134,7 +134,7 @@ fn obstacle(state: &State, service: &Service) -> Option<&'static str> {
         || template.mounts().iter().any(is_data)
     {
         "it has data on its nodes"
-    } else if template.singleton || template.lifecycle == Lifecycle::Once || !template.handover.is_empty() {
+    } else if template.singleton || template.lifecycle.is_one_off() || !template.handover.is_empty() {
         "a new task cannot start elsewhere while the old one runs"
     } else if spec.ports().iter().any(|port| port.publish_mode == PublishMode::Host)
         || template.networks.iter().any(|network| !network.addresses.is_empty())

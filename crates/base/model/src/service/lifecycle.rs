@@ -17,7 +17,9 @@ string_enum! {
     /// version may already have written data, the update is not rolled back. If a node is lost, its
     /// containers are replaced regardless of the restart policy.
     Compose = "compose",
-    /// Like `compose`, but containers on a lost node are not replaced.
+    /// Like `compose`, but a container that has started may finish on its node, even if the node is drained.
+    OneOff = "one-off",
+    /// Like `one-off`, but containers on a lost node are not replaced.
     Once = "once",
 }
 
@@ -25,6 +27,11 @@ impl Lifecycle {
     /// Returns whether Compose semantics apply.
     pub fn is_compose(self) -> bool {
         self != Self::Swarm
+    }
+
+    /// Returns whether moving a container would repeat work that is meant to be done once.
+    pub fn is_one_off(self) -> bool {
+        matches!(self, Self::OneOff | Self::Once)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Global services: one task on each suitable node.
 
-use super::restart::runs_at_most_once;
+use super::restart::finishes_in_place;
 use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, fill, reconcile, slots_of};
 use super::update;
 use crate::constraint::Constraints;
@@ -33,9 +33,9 @@ pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraint
     let before = draft.edits();
     let slots = slots_of(draft, &service.id, by_node);
     let mut places = eligibilities(draft, service, constraints);
-    // Let run-once tasks finish on a draining node. Otherwise they would rerun when the node is reactivated.
+    // Let one-off tasks finish on a draining node. Otherwise they would rerun when the node is reactivated.
     for task in
-        slots.values().filter_map(Slot::current).filter(|task| is_live(task) && runs_at_most_once(task))
+        slots.values().filter_map(Slot::current).filter(|task| is_live(task) && finishes_in_place(task))
     {
         let is_only_drained =
             |node: &Arc<Node>| node.availability() == Availability::Drain && constraints.met_by(node);

@@ -75,6 +75,11 @@ pub fn runs_at_most_once(task: &Task) -> bool {
     task.spec.lifecycle == Lifecycle::Once && task.may_have_run()
 }
 
+/// Returns whether a task may already have started one-off work, which it may finish on a drained node.
+pub fn finishes_in_place(task: &Task) -> bool {
+    task.spec.lifecycle.is_one_off() && task.may_have_run()
+}
+
 /// Returns whether a task exited on its own and its restart policy would not restart it.
 pub fn has_finished(task: &Task) -> bool {
     let condition = task.spec.restart_policy.as_ref().and_then(|policy| policy.condition).unwrap_or_default();

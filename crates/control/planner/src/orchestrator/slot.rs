@@ -255,7 +255,7 @@ pub fn reconcile(
     }
     match task_fitness(draft, current, constraints) {
         Fitness::Fit => {}
-        _ if !is_replaceable(draft, current) => {}
+        unfit if !is_replaceable(draft, current, unfit) => {}
         unfit => {
             // A running task keeps serving until its replacement runs. Stop it now only if it has not started
             // or its volume was rebound.
@@ -272,10 +272,12 @@ pub fn reconcile(
 }
 
 /// Returns whether a task that must leave its node may be replaced. A task is not replaced if a user stopped
-/// the task or if its work may run only once. As an exception, a task whose volume is bound to another node
-/// can always be replaced.
-fn is_replaceable(draft: &Draft<'_>, task: &Task) -> bool {
-    let stays = task.is_stopped_by_user() || restart::runs_at_most_once(task);
+/// the task, if its work may run only once, or if it can still finish one-off work. As an exception, a task
+/// whose volume is bound to another node can always be replaced.
+fn is_replaceable(draft: &Draft<'_>, task: &Task, unfit: Fitness) -> bool {
+    let stays = task.is_stopped_by_user()
+        || restart::runs_at_most_once(task)
+        || unfit == Fitness::Unwanted && restart::finishes_in_place(task);
     !stays || volume::is_displaced(&draft.state, task)
 }
 

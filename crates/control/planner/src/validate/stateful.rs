@@ -62,7 +62,7 @@ fn conflict(wanted: &ServiceSpec, is_stateful: bool) -> Option<&'static str> {
         () if is_scaled(wanted) => "use autoscaling",
         () if !template.handover.is_empty() => "hand over sockets or state",
         () if staging::strategy(wanted).kind != StrategyKind::Rolling => "use blue-green or canary updates",
-        () if template.lifecycle == Lifecycle::Once => "have the restart policy \"no\"",
+        () if template.lifecycle.is_one_off() => "have the restart policy \"no\"",
         () if replicas > MAX_MEMBERS => "have more than 1000 replicas",
         () if is_stateful && template.singleton => {
             "be a singleton, which would stop it whenever the managers are down"

@@ -9,7 +9,7 @@ use crate::scheduler::why_not;
 use crate::state::State;
 use crate::volume::{has_bound_volumes, locate, record_names, required_node};
 use gantry_model::node::Node;
-use gantry_model::service::{HostOptions, Lifecycle, STOPPED_CONSTRAINT, Service, TaskSpec};
+use gantry_model::service::{HostOptions, STOPPED_CONSTRAINT, Service, TaskSpec};
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::task_volume::Replica;
@@ -125,7 +125,7 @@ impl Group {
     fn check_interruptible(&self, state: &State) -> Result<()> {
         for task in self.tasks.iter().filter(|task| !task.id.is_empty()) {
             let name = &task.service_name;
-            if task.spec.lifecycle == Lifecycle::Once && task.may_have_run() && !task.is_stopped_by_user() {
+            if task.spec.lifecycle.is_one_off() && task.may_have_run() && !task.is_stopped_by_user() {
                 return refuse(format!(
                     "service {name} is running and would have to restart, but its restart policy does not \
                      allow a restart. Wait for the service to exit, or run `gantry compose stop`"

@@ -9,7 +9,7 @@ use gantry_model::duration;
 use gantry_model::image_transfer::DistributedImage;
 use gantry_model::job::{JobProblem, JobProblemKind, Run, RunState};
 use gantry_model::node::{Availability, Node, NodeState, Reachability};
-use gantry_model::service::{Lifecycle, Service, ServiceMode, ServiceStatus, UpdateState};
+use gantry_model::service::{Service, ServiceMode, ServiceStatus, UpdateState};
 use gantry_model::task::{Task, TaskState};
 use gantry_model::time::Time;
 use gantry_planner::State;
@@ -211,9 +211,8 @@ fn incomplete_drain(state: &State, node: &Node) -> Option<Alert> {
     if node.availability() != Availability::Drain {
         return None;
     }
-    let running = state
-        .tasks_of_node(&node.id)
-        .filter(|task| task.spec.lifecycle == Lifecycle::Once && serves(state, task));
+    let running =
+        state.tasks_of_node(&node.id).filter(|task| task.spec.lifecycle.is_one_off() && serves(state, task));
     let services: BTreeSet<&str> = running.map(|task| task.service_name.as_str()).collect();
     let (node, services) = (name(node), Vec::from_iter(services).join(", "));
     (!services.is_empty()).then(|| {

@@ -77,10 +77,13 @@ fn lifecycle(
     notes: &mut Diagnostics,
 ) -> Lifecycle {
     let writes = spec.task_template.writes_data();
-    let is_once = writes
-        && restart(subject, deploy.restart_policy.as_ref(), RestartCondition::Any).condition
-            == Some(RestartCondition::Never);
-    let usual = if is_once { Lifecycle::Once } else { Lifecycle::Compose };
+    let is_asked = spec.labels.contains_key(LIFECYCLE_LABEL);
+    let condition = restart(subject, deploy.restart_policy.as_ref(), RestartCondition::Any).condition;
+    let usual = match condition {
+        Some(RestartCondition::Never) if writes => Lifecycle::Once,
+        Some(RestartCondition::Never) => Lifecycle::OneOff,
+        _ => Lifecycle::Compose,
+    };
     spec.labels.entry(LIFECYCLE_LABEL.to_owned()).or_insert_with(|| usual.to_string());
     let lifecycle = Lifecycle::from_spec(spec).unwrap_or_else(|error| {
         notes.refuse(subject.path("x-gantry.lifecycle"), error.to_string());

@@ -234,7 +234,7 @@ fn a_stopped_service_keeps_its_tasks_and_starts_also_those_that_had_failed() {
 
 #[test]
 fn a_task_that_is_lost_with_its_node_is_replaced_unless_it_runs_once() {
-    for (lifecycle, count) in [("compose", 2), ("once", 1)] {
+    for (lifecycle, count) in [("compose", 2), ("one-off", 2), ("once", 1)] {
         let services = changed(stateless("web:1", RestartCondition::Never), |spec| {
             spec.labels.insert(LIFECYCLE_LABEL.into(), lifecycle.into());
         });
@@ -277,6 +277,28 @@ fn a_drain_lets_a_one_off_writer_finish() {
             cluster.world.change_node(1, |node| node.spec.availability = availability);
             cluster.world.steps(60);
             assert_eq!(states(&cluster.world, &app), [TaskState::Running]);
+        }
+    }
+}
+
+#[test]
+fn a_drain_does_not_run_a_stateless_one_off_service_again() {
+    for mode in [ServiceMode::Replicated { replicas: 2 }, ServiceMode::Global] {
+        let services = changed(stateless("import", RestartCondition::Never), |spec| {
+            spec.mode = mode;
+            spec.labels.insert(LIFECYCLE_LABEL.into(), "one-off".into());
+        });
+        let (mut cluster, app) = deployed(2, services);
+        let world = &mut cluster.world;
+        world.change_node(1, |node| node.spec.availability = Availability::Drain);
+        world.steps(60);
+        assert_eq!(states(world, &app), [TaskState::Running; 2]);
+        assert_eq!(world.spread(&app), [1, 1]);
+        world.short.insert("import".into());
+        for availability in [Availability::Drain, Availability::Active] {
+            world.change_node(1, |node| node.spec.availability = availability);
+            world.steps(30);
+            assert_eq!(states(world, &app), [TaskState::Complete; 2]);
         }
     }
 }
