@@ -11,6 +11,7 @@ mod keys;
 mod languages;
 mod lifecycle;
 mod nested_keys;
+mod ownership;
 mod ports;
 mod selection;
 mod sources;
@@ -128,7 +129,8 @@ const SHARED_CASES: [&[Case<Fixture>]; 11] = [
     sources::SHARED_CASES,
     updates::SHARED_CASES,
 ];
-const SINGLE_NODE_CASES: [&[Case<Fixture>]; 8] = [
+const SINGLE_NODE_CASES: [&[Case<Fixture>]; 9] = [
+    ownership::CASES,
     coverage::CASES,
     init_containers::CASES,
     deployments::CASES,
@@ -143,7 +145,11 @@ const SINGLE_NODE_CASES: [&[Case<Fixture>]; 8] = [
 pub fn register(suite: &mut Suite) {
     suite.add("applications", || Fixture::new(1), &[SINGLE_NODE_CASES.as_slice(), &SHARED_CASES].concat());
     suite.add_with("applications::cluster", || Fixture::new(3), &SHARED_CASES, Case::in_full_tier);
-    suite.add("applications::failover", || Fixture::new(3), &[deployments::CLUSTER_CASES]);
+    suite.add(
+        "applications::failover",
+        || Fixture::new(3),
+        &[deployments::CLUSTER_CASES, ownership::CLUSTER_CASES],
+    );
     suite.add("applications::languages", || Fixture::new(1), &[languages::CASES]);
     suite.add("applications::yaml", || (), &[yaml::CASES]);
     suite.add("applications::tools", || Fixture::new(1), &[tools::CASES]);

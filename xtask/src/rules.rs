@@ -173,9 +173,28 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "resources",
         ],
     ),
+    ("gantry-worker", &["endpoints", "planner", "rbac", "task", "http-server", "auth"]),
+    (
+        "gantry-git",
+        &[
+            "endpoints",
+            "model",
+            "planner",
+            "rbac",
+            "resources",
+            "cluster",
+            "http-client",
+            "http-server",
+            "auth",
+            "worker",
+        ],
+    ),
     (
         "gantry-dashboard",
         &[
+            "endpoints",
+            "worker",
+            "git",
             "model",
             "planner",
             "rbac",
@@ -213,6 +232,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "cluster",
             "migration",
             "dashboard",
+            "git",
             "http-client",
             "telemetry",
             "executor",
@@ -244,6 +264,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "builder",
             "migration",
             "dashboard",
+            "worker",
+            "git",
             "task",
             "http-client",
             "telemetry",
@@ -413,6 +435,14 @@ fn comments(source: &str) -> Vec<String> {
     problems
 }
 
+/// Returns whether a line of the commands for applications creates or deletes an object other than an image.
+fn writes_for_application(shown: &str, code: &str) -> bool {
+    let command = shown.strip_prefix("crates/bin/cli/src/command/").unwrap_or_default();
+    ["compose", "catalog", "addon", "deploy"].iter().any(|name| command.starts_with(name))
+        && ["Call::delete(", "/create\"", "CreateFault", "RemoveFault"].iter().any(|call| code.contains(call))
+        && !code.contains("/images/")
+}
+
 fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
     if !text.trim_start().starts_with("//!") {
         broken.push(format!("{shown}: missing //! module documentation"));
@@ -431,6 +461,9 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
             for word in IMPURE_WORDS.iter().filter(|w| code.contains(**w)) {
                 seen.insert(format!("{word} is not allowed in the pure crate {krate}"));
             }
+        }
+        if writes_for_application(shown, code) {
+            seen.insert("the managers create and delete an application's objects, not the CLI".to_owned());
         }
         if API_INDEPENDENT.contains(&krate) && product && code.contains("gantry_api") {
             seen.insert(

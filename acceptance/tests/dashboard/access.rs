@@ -67,7 +67,7 @@ pub fn deserted(bench: &Fixture) {
     let dashboard = Dashboard::open(&bench.nodes, "");
     let Visitor { port, headers } = Visitor::enter(&dashboard);
     let file = "services:\n  db: {image: 'sample:1'}\n  web: {image: 'sample:1', depends_on: [db]}\n";
-    let order = serde_json::json!({"Name": "blog", "File": file}).to_string();
+    let order = serde_json::json!({"Name": "blog", "Act": "up", "File": {"Text": file}}).to_string();
     let head = format!("POST /deploy HTTP/1.1\r\n{headers}");
     let mut stream = begin(&port, &head, &order);
     // The first response bytes show that the deployment has started.

@@ -94,9 +94,17 @@ fn install(it: &Fixture) {
     cli.ok("catalog install team/hello app --set GREETING=again");
     it.await_page("hello.test", &format!("again! {password}"));
 
-    let planted = "secret create --label org.gantry.template=team/hello --label team=b other_password -";
+    let planted = "secret create --label com.docker.stack.namespace=other other_password -";
     assert_eq!(cli.with_input(planted, b"known").code, 0);
     assert!(cli.fails("catalog install team/hello other -s GREETING=Hi").err.contains("another team"));
+
+    // An add-on takes the same path.
+    assert_eq!(cli.with_input("secret create cache_password -", b"known").code, 0);
+    let file = it.nodes.path("password");
+    std::fs::write(&file, "chosen").expect("a file");
+    let flags =
+        format!("--no-deploy --password-file {} --dir {}", file.display(), it.nodes.path("cache").display());
+    assert!(cli.fails(&format!("addon create {flags} valkey cache")).err.contains("another team"));
 
     it.user("ada", "--grant administrator");
     let limited = it.user("sue", "--grant viewer --grant create,delete,kind=secret");

@@ -201,7 +201,7 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
     let web = WebClient::new(site, 1, "127.0.1.5");
     let (paula, admin) = (web.as_user("paula"), web.as_user("admin"));
     let deploy = |who: &WebClient<'_>, file: &str| {
-        who.dashboard("POST", "/deploy", &json!({"Name": "shop", "File": file})).body
+        who.dashboard("POST", "/deploy", &json!({"Name": "shop", "Act": "up", "File": {"Text": file}})).body
     };
     let service = |more: &str| format!("services: {{web: {{image: '{IMAGE}', {more}}}}}\n");
     let [variables, other, context] =
@@ -211,7 +211,7 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
     std::fs::create_dir_all(&context).expect("a folder");
     std::fs::write(format!("{context}/Dockerfile"), "FROM scratch\nCOPY . /\n").expect("a file");
     let placed = "deploy: {placement: {constraints: [node.hostname == node1]}}";
-    for (file, reason) in [
+    let of_host = [
         (service(&format!("env_file: {variables}")), "no such file"),
         (service(&format!("label_file: ../../../../..{variables}")), "no such file"),
         (service(&format!("extends: {{file: {other}, service: web}}")), "no such file"),
@@ -221,6 +221,13 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
         (service("environment: {A: '${PATH:?}'}"), "PATH is required"),
         (format!("services: {{web: {{build: {context}}}}}"), &context),
         ("services: {web: {provider: {type: /bin/true}}}".to_owned(), "no executable"),
+    ];
+    for (file, reason) in &of_host {
+        for who in [&paula, &admin] {
+            has(&deploy(who, file), &[reason, "exit status 1"]);
+        }
+    }
+    for (file, reason) in [
         (service("privileged: true"), "the permission use,kind=privileged"),
         (service(&format!("volumes: ['/etc:/host'], {placed}")), "the permission use,kind=host-mount"),
     ] {
@@ -230,12 +237,16 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
     has(&deploy(&paula, &service("")), &["exit status 0"]);
     let spec = || site.docker(1).ok("service inspect shop_web");
     has(&spec(), &[r#""team": "a""#]);
-    let of_admin = service(&format!("env_file: {variables}, deploy: {{labels: {{team: a}}}}"));
-    has(&deploy(&admin, &of_admin), &["exit status 0"]);
-    has(&spec(), &["sesame"]);
-    web.has_left(&[
-        "paula up application shop done",
-        "paula deploy application shop done",
-        "admin deploy application shop done",
-    ]);
+
+    // The file of a release is only the client's word, so a redeployment must not use it.
+    let mut request = json!({"Generation": 1, "ReleaseSource": "api"});
+    request["Services"]["web"]["Spec"]["TaskTemplate"]["ContainerSpec"] =
+        json!({"Image": IMAGE, "Hostname": "admitted"});
+    request["ReleaseFiles"]["Compose"]["Text"] =
+        service("volumes: ['/etc:/host'], deploy: {labels: {team: a}}").into();
+    answers(&paula.dashboard("POST", "/api/here/gantry/applications/shop/deploy", &request), 202, "");
+    let redeploy = json!({"Name": "shop", "Act": "redeploy", "Release": 2});
+    has(&admin.dashboard("POST", "/deploy", &redeploy).body, &["exit status 0"]);
+    has(&spec(), &["admitted", r#""team": "a""#]);
+    assert!(!spec().contains("/host"), "{}", spec());
 }

@@ -3,7 +3,7 @@
 use crate::upgrade::builds::{before, install_current};
 use crate::upgrade::containers;
 use acceptance::image::{Image, sample_rootfs};
-use acceptance::nodes::{IMAGE, Nodes, Setup};
+use acceptance::nodes::{IMAGE, Setup};
 use acceptance::suite::{Case, case};
 use acceptance::wait;
 use std::path::Path;

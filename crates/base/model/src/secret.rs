@@ -33,6 +33,13 @@ pub struct Secret {
     pub updated_at: Option<Time>,
     /// The secret's name, labels and data.
     pub spec: DataSpec,
+    /// The application that owns the secret. Only a deployment sets it.
+    #[serde(rename = "GantryApplication", skip_serializing_if = "Option::is_none")]
+    pub application: Option<String>,
+    /// Whether the managers generated the content. The application's data may depend on such a secret, so it
+    /// is removed only together with the volumes.
+    #[serde(rename = "GantryGenerated", skip_serializing_if = "crate::is_zero")]
+    pub generated: bool,
 }
 
 /// A config (Docker API: `Config`).
@@ -52,6 +59,9 @@ pub struct Config {
     pub updated_at: Option<Time>,
     /// The config's name, labels and data.
     pub spec: DataSpec,
+    /// The application that owns the config. Only a deployment sets it.
+    #[serde(rename = "GantryApplication", skip_serializing_if = "Option::is_none")]
+    pub application: Option<String>,
 }
 
 /// The spec of a secret or config.

@@ -179,6 +179,12 @@ impl Call {
         self
     }
 
+    /// Omits the API version from the path, so that the request need not wait for its negotiation.
+    #[must_use]
+    pub fn unversioned(self) -> Call {
+        Call { is_versioned: false, ..self }
+    }
+
     /// Adds a request header. The value is not validated here. If it contains control characters, sending the
     /// request fails.
     #[must_use]
@@ -269,6 +275,13 @@ impl Client {
         matches!(self.host, Host::Unix(_))
             && self.node.is_none()
             && std::env::var_os("GANTRY_REMOTE").is_none()
+    }
+
+    /// Runs requests concurrently, and returns their results in order.
+    pub async fn all<T>(&self, requests: Vec<impl Future<Output = Result<T>>>) -> Result<Vec<T>> {
+        // sshd refuses connections while ten are still logging in.
+        let limit = if matches!(self.host, Host::Ssh(_)) { 3 } else { 64 };
+        futures_util::StreamExt::buffered(futures_util::stream::iter(requests), limit).try_collect().await
     }
 
     /// Returns the daemon address.

@@ -263,7 +263,6 @@ fn hint(kind: ErrorKind) -> Option<&'static str> {
         ErrorKind::NoSuchImage
         | ErrorKind::NotFound
         | ErrorKind::DeploymentConflict
-        | ErrorKind::InUse
         | ErrorKind::ProgramNotFound
         | ErrorKind::ProgramNotExecutable
         | ErrorKind::Unknown => return None,

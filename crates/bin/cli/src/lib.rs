@@ -43,6 +43,7 @@ mod syntax;
 mod table;
 mod terminal;
 mod units;
+pub mod worker;
 
 pub use gantry_model::template;
 

@@ -31,7 +31,7 @@ mod signatures;
 pub mod start;
 pub mod systemd;
 
-pub use gantry_dashboard::confine;
+pub use gantry_worker::enter as enter_jail;
 
 use gantry_model::error::chain;
 use settings::Invocation;

@@ -39,10 +39,12 @@ use gantry_controllers::deployments::DeploymentController;
 use gantry_controllers::faults::FaultController;
 use gantry_controllers::fleet::{ManagerReplacementController, NodeRolloutController, RebalanceController};
 use gantry_controllers::node_pools::NodePoolController;
+use gantry_controllers::removals::RemovalController;
 use gantry_controllers::state_backup::StateBackupController;
 use gantry_controllers::update_spans::UpdateSpans;
-use gantry_dashboard::{DashboardError, GitController};
+use gantry_dashboard::DashboardError;
 use gantry_engine::Event;
+use gantry_git::GitController;
 use gantry_http_server::Server;
 use gantry_http_server::listen::{self, ListenError, Listener};
 use gantry_monitoring::{alerts, container_logs, history, metrics};
@@ -434,8 +436,10 @@ fn background_tasks(
 fn register_controllers(settings: &Settings, daemon: &Daemon) {
     let (controllers, faults) = (daemon.cluster.controllers(), Arc::clone(&daemon.faults));
     controllers.register(DeploymentController::new);
-    let (dashboard, checkouts) = (Arc::clone(&daemon.dashboard), settings.data_root.join("checkouts"));
-    controllers.register(move |_| GitController::new(Arc::clone(&dashboard), checkouts.clone()));
+    let cluster = daemon.cluster.clone();
+    controllers.register(move |term| RemovalController::new(term, cluster.clone()));
+    let (api, checkouts) = (daemon.dashboard.api.clone(), settings.data_root.join("checkouts"));
+    controllers.register(move |_| GitController::new(api.clone(), checkouts.clone()));
     let cluster = daemon.cluster.clone();
     controllers.register(move |_| StateBackupController::new(cluster.clone()));
     controllers.register(move |_| FaultController::new(Arc::clone(&faults)));

@@ -96,7 +96,7 @@ impl ServiceManager {
 /// managers are down.
 async fn health_check(daemon: Arc<Daemon>) -> io::Result<()> {
     let (mut client, served) = UnixStream::pair()?;
-    daemon.dashboard.clients.send(served).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
+    daemon.dashboard.api.clients.send(served).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
     client.write_all(b"HEAD /_ping HTTP/1.1\r\nHost: gantry\r\nConnection: close\r\n\r\n").await?;
     let mut answer = String::new();
     client.read_to_string(&mut answer).await?;

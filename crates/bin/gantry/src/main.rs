@@ -28,11 +28,10 @@ fn main() -> ExitCode {
         Some("forwarder") => gantry_daemon::forwarder(args.into_iter().skip(2)),
         Some("injector") => gantry_daemon::injector(),
         Some("keeper") => gantry_daemon::rootless::pause::main(args.into_iter().skip(2)),
-        // The dashboard uses this to run the CLI for users who must not read the host's files.
-        Some("confined") => match gantry_daemon::confine() {
-            Ok(()) => gantry_cli::main(args[..1].iter().chain(&args[2..]).cloned()),
+        Some("worker") => match gantry_daemon::enter_jail() {
+            Ok(request) => gantry_cli::worker::run(request),
             Err(error) => {
-                eprintln!("gantry: failed to isolate the CLI from the host's files: {error}");
+                eprintln!("gantry: failed to start the deployment worker: {error}");
                 ExitCode::FAILURE
             }
         },

@@ -12,7 +12,7 @@ use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::store::StoreSpec;
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::Task;
-use gantry_planner::application::Submission;
+use gantry_planner::application::{Submission, removal};
 use gantry_planner::kinds::PutMode;
 use gantry_planner::offer::Launch;
 use gantry_rbac::edit::Step;
@@ -118,6 +118,7 @@ pub enum Request {
     PutStatus(Box<RawResource>),
     RemoveResource(ResourceKey),
     Deploy(Box<Submission>),
+    Remove(Box<removal::Submission>),
     RaiseFeatureVersion,
     /// Starts a live migration. The new task gets the ID `fresh`.
     BeginMove {

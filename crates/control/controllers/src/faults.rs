@@ -57,6 +57,8 @@ pub struct FaultController {
     killed_at: Option<Timestamp>,
     /// Snapshot of the resources from the last planning pass.
     seen: Resources,
+    /// The faults that applications have dropped, and whose records the nodes still have.
+    removed: Vec<ResourceId>,
 }
 
 /// Node inventories and the cluster state for which they were requested.
@@ -87,6 +89,15 @@ impl Controller for FaultController {
     }
 
     fn plan(&mut self, current: &State, inventories: Option<Inventories>, now: Timestamp) -> Step<Round> {
+        let planned = inventories.as_ref().map_or(current, |(state, _)| state);
+        let changes = planned.resources().changes(&self.seen, FaultPolicy::KIND).into_iter();
+        // The API deletes the records of the faults that it removes itself.
+        let removed = changes.filter_map(|it| {
+            let old = &it.before?.raw.metadata;
+            (old.owner.is_some() && it.now.is_none_or(|new| new.raw.metadata.id != old.id))
+                .then(|| old.id.clone())
+        });
+        self.removed.extend(removed);
         let Some((state, surveys)) = inventories else {
             self.seen = current.resources().clone();
             return Step::polling(
@@ -116,8 +127,14 @@ impl Controller for FaultController {
         )
     }
 
-    async fn apply(&mut self, _: &Term, rounds: Vec<Round>) -> gantry_cluster::Result<()> {
+    async fn apply(&mut self, term: &Term, rounds: Vec<Round>) -> gantry_cluster::Result<()> {
         let agent = &Arc::clone(&self.agent);
+        for id in std::mem::take(&mut self.removed) {
+            let target = format!("/gantry/injections/records/{id}");
+            let request = NodeRequest { method: Method::DELETE, target: &target, timeout: NODE_TIMEOUT };
+            let (_, errors) = request.ask_all::<()>(&agent.cluster, &term.state()).await;
+            errors.iter().for_each(|error| tracing::debug!(error, "failed to remove the record of a fault"));
+        }
         for Round { inventories: (state, surveys), faults, stopped, mut decision, now } in rounds {
             for (name, id) in stopped {
                 if let Err(error) = mark_stopped(&agent.cluster, &name, &id).await {
@@ -155,6 +172,7 @@ impl FaultController {
             counted: BTreeMap::new(),
             killed_at: None,
             seen: Resources::default(),
+            removed: Vec::new(),
         }
     }
 

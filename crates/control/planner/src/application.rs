@@ -4,15 +4,20 @@
 //! depends only on the store, so the deployment survives client disconnects and leader changes.
 
 mod deployer;
+mod faults;
+pub mod objects;
+pub mod operations;
 pub mod order;
 pub mod ownership;
 pub mod ports;
 pub mod references;
 mod releases;
+pub mod removal;
 mod rollout;
 mod service_state;
 
 pub use deployer::Deployer;
+pub use faults::new_faults;
 pub use releases::releases;
 pub use rollout::with_progress;
 
@@ -24,7 +29,9 @@ use crate::volume::pin;
 use gantry_model::digest::Digest;
 use gantry_model::id::ResourceId;
 use gantry_model::service::{Service, ServiceSpec};
-use gantry_resources::application::{Application, DeploymentStatus, SecretKey, is_unchanged};
+use gantry_resources::application::{
+    Application, ApplicationStatus, DeploymentStatus, SecretKey, is_unchanged,
+};
 use gantry_resources::release::Release;
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
@@ -45,6 +52,10 @@ pub struct Submission {
     pub labels: BTreeMap<String, String>,
     /// The application's generation when the client read it.
     pub generation: u64,
+    /// Whether a running deployment is canceled, instead of being a conflict.
+    pub replace: bool,
+    /// The networks, secrets and configs that the deployment creates or uses.
+    pub objects: Vec<objects::Claim>,
     /// The submitting user.
     pub user: String,
     /// The desired application spec.
@@ -61,6 +72,11 @@ pub struct Submission {
 /// Returns the services and jobs of an application.
 pub fn services<'s>(state: &'s State, name: &'s str) -> impl Iterator<Item = &'s Arc<Service>> {
     state.services_of_stack(name)
+}
+
+/// Returns the status of an application, which is empty if the application does not exist.
+pub fn status(state: &State, name: &str) -> ApplicationStatus {
+    state.resources().get::<Application>(name).map(|it| it.status.clone()).unwrap_or_default()
 }
 
 /// Returns whether deploying the spec `wanted` would leave the service unchanged. If `stored` has ownership
@@ -86,21 +102,27 @@ pub fn secret_key(state: &State, name: &str) -> SecretKey {
     }
 }
 
-/// Returns the changes that start a deployment with the next generation number.
+/// Returns the changes that start a deployment with the next generation number, and create its objects.
 ///
 /// # Errors
 ///
 /// Returns [`ValidationError::OutOfSequence`] if another deployment is running or was submitted since the
-/// client read the application, and [`ValidationError::Precondition`] if bind mounts cannot be pinned.
+/// client read the application, or if a removal is in the way. Also fails if an object cannot be created, or
+/// bind mounts cannot be pinned.
 pub fn submit(
     state: &State,
     submission: &Submission,
     now: Timestamp,
 ) -> Result<Vec<Change>, ValidationError> {
     let Submission { name, labels, generation, user, ids: [id, release_id], .. } = submission;
-    let old = state.resources().get::<Application>(name);
-    let mut status = old.map(|old| old.status.clone()).unwrap_or_default();
-    if status.running().is_some() || status.generation() != *generation {
+    let mut status = status(state, name);
+    if submission.replace {
+        status.cancel(user);
+    }
+    if status.running().is_some()
+        || status.generation() != *generation
+        || removal::conflict(state, name, &submission.spec, &submission.objects).is_some()
+    {
         return Err(ValidationError::OutOfSequence);
     }
     let mut spec = submission.spec.clone();
@@ -111,6 +133,13 @@ pub fn submit(
     let mut ids = Ids::new(*Digest::from_content(id.as_str().as_bytes()).as_bytes());
     let pins = pin::plan(state, name, &spec, &submission.origin, now, &mut ids);
     let mut changes = pins.map_err(|error| ValidationError::Precondition(error.to_string()))?.changes;
+    let mut next = state.clone();
+    for claim in &submission.objects {
+        let change = Vec::from_iter(claim.change(&next, name, now)?);
+        next = next.preview(now, &change)?;
+        changes.extend(change);
+    }
+    changes.extend(removal::spare(state, &submission.objects));
     let release = submission
         .release
         .as_ref()

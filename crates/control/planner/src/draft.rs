@@ -42,6 +42,16 @@ pub struct Plan {
     pub wake_at: Option<Timestamp>,
 }
 
+impl Plan {
+    /// Returns whether `time` has passed. If it has not, asks to plan again at that time or earlier.
+    pub(crate) fn has_passed(&mut self, now: Timestamp, time: Timestamp) -> bool {
+        if now < time {
+            self.wake_at = Some(self.wake_at.map_or(time, |other| other.min(time)));
+        }
+        now >= time
+    }
+}
+
 /// The state as it will be after the plan.
 pub struct Draft<'p> {
     base: &'p State,

@@ -45,7 +45,7 @@ pub struct StoredFault {
 /// A fault spec and its parsed policy.
 #[derive(Debug)]
 pub struct FaultPolicy {
-    spec: FaultSpec,
+    pub(crate) spec: FaultSpec,
     /// The policy parsed from the spec.
     pub policy: Policy,
 }

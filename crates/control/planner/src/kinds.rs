@@ -25,6 +25,7 @@ use gantry_resources::node_pool::NodePool;
 use gantry_resources::node_rollout::NodeRollout;
 use gantry_resources::rebalance::Rebalance;
 use gantry_resources::release::Release;
+use gantry_resources::removal::Removal;
 use gantry_resources::reservation::Reservation;
 use gantry_resources::silence::Silence;
 use gantry_resources::volume::Volume;
@@ -52,6 +53,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Quota>(),
     Kind::new::<Rebalance>(),
     Kind::new::<Release>(),
+    Kind::new::<Removal>(),
     Kind::new::<Reservation>(),
     Kind::new::<Silence>(),
     Kind::new::<Volume>(),
@@ -173,6 +175,10 @@ impl Admission for Application {
 }
 
 impl Admission for Release {
+    const IS_MANAGED: bool = true;
+}
+
+impl Admission for Removal {
     const IS_MANAGED: bool = true;
 }
 

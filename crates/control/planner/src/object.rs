@@ -31,6 +31,9 @@ pub struct ClusterNetwork {
     /// VXLAN network identifier; 0 until the allocator assigns one.
     #[serde(rename = "VNI")]
     pub vni: u32,
+    /// The application that owns the network. Only a deployment sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub application: Option<String>,
 }
 
 impl ClusterNetwork {

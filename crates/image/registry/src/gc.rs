@@ -118,14 +118,14 @@ impl Registry {
             }
             live.extend(with_references(all));
         }
-        let mut waste = Reclaimable::default();
+        let mut reclaimable = Reclaimable::default();
         for (digest, stat) in self.storage.blobs()? {
             if !live.contains(&digest) && !self.blob_leases.holds(&digest, stat.time, grace) {
-                waste.blobs += 1;
-                waste.bytes += stat.size;
+                reclaimable.blobs += 1;
+                reclaimable.bytes += stat.size;
             }
         }
-        Ok(waste)
+        Ok(reclaimable)
     }
 
     /// Returns the retention policy to apply. A normal registry uses `untagged`. In a pull-through cache,

@@ -2,14 +2,12 @@
 //! swarm-scoped networks.
 
 use crate::daemon::Daemon;
-use gantry_api::error::ErrorKind;
 use gantry_api::network::{PeerInfo, ServiceInfo, ServiceTask};
 use gantry_cluster::LocalInfo;
 use gantry_http_server::ApiError;
 use gantry_model::id::NetworkId;
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::task::{Task, TaskState};
-use gantry_planner::usage;
 use std::collections::BTreeMap;
 
 impl Daemon {
@@ -50,26 +48,6 @@ impl Daemon {
     /// use.
     pub async fn create_cluster_network(&self, spec: NetworkSpec) -> Result<String, ApiError> {
         Ok(self.cluster.create_network(spec).await?.to_string())
-    }
-
-    /// Removes a swarm-scoped network.
-    ///
-    /// # Errors
-    ///
-    /// Fails if this node is not a manager, the leader is unreachable, or the network is missing or in use.
-    /// For a network in use, the error kind is `InUse`, unless only tasks that are shutting down still use
-    /// it.
-    pub async fn remove_cluster_network(&self, network: &Network) -> Result<(), ApiError> {
-        let Err(error) = self.cluster.remove_network(network.id.as_str()).await else { return Ok(()) };
-        if error.kind != gantry_cluster::ErrorKind::FailedPrecondition {
-            return Err(error.into());
-        }
-        // `gantry down` waits for tasks that are shutting down, but not for other applications' services.
-        let state = self.cluster.state().await?;
-        let is_needed = state
-            .network(&network.id)
-            .is_some_and(|stored| usage::network(&state, stored).any(|user| user.prevents_removal(&state)));
-        Err(ApiError::from(error).of_kind(is_needed.then_some(ErrorKind::InUse)))
     }
 
     /// Returns the peer nodes and the services of an overlay network. The services are included only if

@@ -136,6 +136,16 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/tasks/check", Everything),
     // Can fetch any image from other nodes under any name.
     ("POST /gantry/tasks/images", Everything),
+    // Removes any container or volume.
+    ("POST /gantry/tasks/cleanup", Everything),
+    // These have dry runs. The handlers check the permissions for each write.
+    ("POST /gantry/applications/{name}/down /gantry/applications/{name}/rollback", Any(Read, Kind::Service)),
+    ("POST /gantry/applications/{name}/stop /gantry/applications/{name}/start", Any(Operate, Kind::Service)),
+    (
+        "POST /gantry/applications/{name}/restart /gantry/applications/{name}/redeploy",
+        Any(Operate, Kind::Service),
+    ),
+    ("GET /gantry/removals/{name}", Any(Read, Kind::Service)),
     ("POST /gantry/settled", Any(Read, Kind::Service)),
     ("GET /gantry/applications/{name}/releases/{number}/files", Any(Read, Kind::Service)),
     ("GET /gantry/applications/{name} /gantry/applications/{name}/secret-key", Any(Read, Kind::Service)),
@@ -205,7 +215,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /gantry/registry", All(Read, Kind::Repository)),
     ("POST /gantry/registry/prune", All(Delete, Kind::Repository)),
     ("GET /gantry/faults/{name} /gantry/faults/{name}/report /gantry/injections", All(Read, Kind::Fault)),
-    // `gantry up` lists its application's faults. Most clients get an empty list.
+    // Most clients get an empty list.
     ("GET /gantry/faults", Nothing),
     ("POST /gantry/faults", All(Create, Kind::Fault)),
     ("POST /gantry/faults/{name}/stop /gantry/injections/stop", All(Operate, Kind::Fault)),

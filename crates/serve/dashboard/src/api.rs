@@ -21,7 +21,7 @@ use tokio::net::UnixStream;
 use tokio_tungstenite::tungstenite::protocol::Message;
 
 /// The node name that refers to the local node.
-pub const LOCAL_NODE: &str = "here";
+const LOCAL_NODE: &str = "here";
 /// API paths that are not proxied, because they expose cluster keys or create further dashboard logins.
 const BLOCKED_PATHS: [&str; 3] = ["/swarm/unlockkey", "/gantry/store", "/gantry/dashboard"];
 
@@ -108,7 +108,7 @@ async fn ask_as(
 }
 
 /// Opens a connection to a node's API that is authenticated as `principal`.
-pub async fn connect_as(
+async fn connect_as(
     dashboard: &Dashboard,
     node: &str,
     principal: &Principal,
@@ -170,12 +170,7 @@ async fn connect(dashboard: &Dashboard, node: &str) -> Result<UnixStream, ApiErr
     if node != LOCAL_NODE {
         return Ok(dashboard.cluster.connect(node).await?);
     }
-    let failed = |error: &dyn std::fmt::Display| {
-        ApiError::unavailable(format!("failed to connect to the local API: {error}"))
-    };
-    let (near, far) = UnixStream::pair().map_err(|error| failed(&error))?;
-    dashboard.clients.send(far).await.map_err(|error| failed(&error))?;
-    Ok(near)
+    dashboard.api.connect().await
 }
 
 /// Relays an upgraded connection until it closes or the session ends.

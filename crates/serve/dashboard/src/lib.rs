@@ -9,7 +9,7 @@
 //! - `GET /live` (`live`): the cluster state and its changes, over a WebSocket.
 //! - `POST /deploy` (`deploy`): deploys, stops or removes an application.
 //! - `GET /compose-schema` (`deploy`): the JSON Schema for the editor.
-//! - `POST /webhooks/NAME` (`git`): webhooks of the repositories that [`GitController`] deploys.
+//! - `POST /webhooks/NAME`: webhooks of the repositories that `gantry_git` deploys.
 //! - `/api/NODE/…` (`api`): a node's API, where `here` means the local node.
 //! - `/follow/NODE/…` (`api`): streaming API responses over a WebSocket, because browsers limit the number of
 //!   HTTP connections.
@@ -28,22 +28,18 @@ mod access;
 mod api;
 mod assets;
 mod deploy;
-mod git;
 mod live;
-mod secrets;
 mod session;
 mod signed_token;
 
 pub use access::Access;
 pub use api::ask;
-pub use deploy::confine;
-pub use git::{GitController, admit as admit_git_repository};
 
 use gantry_auth::{AuditEvent, Source, credentials};
 
 use access::Session;
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::{Path, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, delete, get, post};
@@ -88,10 +84,8 @@ pub struct Dashboard {
     pub name: String,
     /// The runtime directory, which holds temporary deployment files.
     pub run_root: PathBuf,
-    /// The Unix socket of the node's API, if it has one.
-    pub api_socket: Option<PathBuf>,
-    /// The channel that hands new connections to the node's API server.
-    pub clients: tokio::sync::mpsc::Sender<tokio::net::UnixStream>,
+    /// The node's own API.
+    pub api: gantry_worker::LocalApi,
     /// The handle for reading the cluster state and connecting to other nodes.
     pub cluster: gantry_cluster::Cluster,
     /// Authenticates users.
@@ -130,10 +124,15 @@ pub fn router(dashboard: Arc<Dashboard>, way: AccessMode) -> Router {
         .merge(protected)
         .route_layer(middleware::from_fn_with_state(site.clone(), audit_request))
         // Webhooks come from other sites, and carry a signature instead of a session.
-        .route("/webhooks/{name}", post(git::receive))
+        .route("/webhooks/{name}", post(webhook))
         .fallback(page)
         .layer(middleware::from_fn(headers))
         .with_state(site)
+}
+
+async fn webhook(State(site): State<Site>, Path(name): Path<String>, request: Request) -> Reply {
+    let (parts, body) = request.into_parts();
+    gantry_git::receive_webhook(&site.dashboard.authorizer, name, parts.headers, body).await
 }
 
 /// Attaches an audit event to the request and logs the outcome. Proxied requests are audited by the target

@@ -27,10 +27,9 @@ pub enum ErrorKind {
     /// The token or session is invalid, expired or revoked.
     InvalidToken,
     /// The deployment conflicts with another deployment of the same application. Either the other deployment
-    /// is still running, or it was submitted after this client read the application's state.
+    /// is still running, or it was submitted after this client read the application's state. A removal of
+    /// data that the deployment needs is such a conflict too, unless it waits for a node that is down.
     DeploymentConflict,
-    /// The network is used by a service, job or release, so retrying its removal will not help.
-    InUse,
     /// An unrecognized kind sent by a newer daemon.
     #[serde(other)]
     Unknown,

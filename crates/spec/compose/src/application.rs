@@ -16,11 +16,12 @@ mod single_node;
 #[cfg(test)]
 mod tests;
 
-pub use addons::url_secret;
+pub use addons::is_generated;
 pub use data::{LABEL_KEY, LABEL_PATH};
 pub use diff::diff;
-pub use gantry_resources::application::{LABEL_HASH, LABEL_NEEDS, LABEL_SCALE, LABEL_SERVICE, LABEL_STACK};
-pub use mounts::is_nameless_volume;
+pub use gantry_resources::application::{
+    LABEL_HASH, LABEL_NEEDS, LABEL_PROJECT, LABEL_SCALE, LABEL_SERVICE, LABEL_STACK,
+};
 pub use network::link_local;
 
 use crate::error::Location;
@@ -33,12 +34,10 @@ use gantry_model::platform::Platform;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, PublishMode, ServiceSpec};
 use gantry_model::subnet::Subnet;
+use gantry_resources::application::api::GeneratedSecret;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-
-/// Label that holds the project name on containers and volumes. `docker compose` filters by it.
-pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 
 /// Network attachment option that sets the container's MAC address. Docker's network drivers use the same
 /// key.
@@ -55,6 +54,8 @@ pub struct Application {
     pub secrets: Vec<DataSpec>,
     /// Configs, with names derived from their contents.
     pub configs: Vec<DataSpec>,
+    /// Passwords that the managers generate, and the URL that contains them.
+    pub generated_secrets: Vec<GeneratedSecret>,
     /// Service specs, keyed by Compose service name.
     pub services: BTreeMap<String, ServiceSpec>,
     /// Faults to inject once the services are running.
@@ -283,6 +284,7 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Unsu
         networks: networks(project, &mut notes),
         secrets: data::secrets(project, facts, &mut notes),
         configs: data::configs(project, facts, &mut notes),
+        generated_secrets: addons::generated_secrets(project, &mut notes),
         ..Application::default()
     };
     // Provider services have no containers.

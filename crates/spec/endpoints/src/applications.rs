@@ -4,9 +4,12 @@ use crate::content::{Empty, Json};
 use gantry_api::container::CreateBody;
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::service::ServiceSpec;
-use gantry_resources::application::api::{DeployRequest, DeployResponse};
+use gantry_resources::application::api::{
+    DeployRequest, DeployResponse, LifecycleRequest, RedeployRequest, RollbackRequest,
+};
 use gantry_resources::application::{ApplicationStatus, SecretKey};
 use gantry_resources::release::ReleaseFiles;
+use gantry_resources::removal::{RemovalProgress, RemovalRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -53,11 +56,55 @@ endpoints! {
         name: String,
     } body(DeployRequest) -> 200 Json<DeployResponse>;
 
-    /// Starts a deployment asynchronously. Progress is reported in the application's status.
+    /// Checks a deployment like the dry run, and starts it asynchronously. A refused deployment creates
+    /// nothing. Progress is reported in the application's status.
     SubmitDeployment: POST "/gantry/applications/{name}/deploy" {
         /// The name of the application.
         name: String,
     } body(DeployRequest) -> 202 Json<DeployResponse>;
+
+    /// Deploys an earlier release as a new one, and cancels a running deployment. Blue-green and canary
+    /// services get a rolling update, which needs no promotion.
+    RollBackApplication: POST "/gantry/applications/{name}/rollback" {
+        /// The name of the application.
+        name: String,
+    } body(RollbackRequest) -> 202 Json<DeployResponse>;
+
+    /// Deploys a release's specs again, with new digests for its images.
+    RedeployApplication: POST "/gantry/applications/{name}/redeploy" {
+        /// The name of the application.
+        name: String,
+    } body(RedeployRequest) -> 202 Json<DeployResponse>;
+
+    /// Starts a deployment that stops services. Stopping all of them cancels a running deployment.
+    StopApplication: POST "/gantry/applications/{name}/stop" {
+        /// The name of the application.
+        name: String,
+    } body(LifecycleRequest) -> 202 Json<DeployResponse>;
+
+    /// Starts a deployment that starts stopped services in dependency order.
+    StartApplication: POST "/gantry/applications/{name}/start" {
+        /// The name of the application.
+        name: String,
+    } body(LifecycleRequest) -> 202 Json<DeployResponse>;
+
+    /// Starts a deployment that replaces the containers of services.
+    RestartApplication: POST "/gantry/applications/{name}/restart" {
+        /// The name of the application.
+        name: String,
+    } body(LifecycleRequest) -> 202 Json<DeployResponse>;
+
+    /// Deletes an application or some of its services, and starts to remove what they leave behind.
+    RemoveApplication: POST "/gantry/applications/{name}/down" {
+        /// The name of the application.
+        name: String,
+    } body(RemovalRequest) -> 202 Json<RemovalProgress>;
+
+    /// Returns the progress of a removal. A finished removal is kept for a minute.
+    InspectRemoval: GET "/gantry/removals/{name}" {
+        /// The name of the removal.
+        name: String,
+    } -> 200 Json<RemovalProgress>;
 
     /// Cancels the running deployment, if there is one.
     CancelDeployment: POST "/gantry/applications/{name}/cancel" {

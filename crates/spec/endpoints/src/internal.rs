@@ -3,6 +3,7 @@
 
 use crate::applications::OneOffCreated;
 use crate::content::{Empty, Json, Tar};
+use gantry_resources::removal::{NodeCleanup, NodeCleanupResult};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -32,6 +33,9 @@ endpoints! {
 
     /// Creates a one-off container on this node, using secrets and configs resolved by a manager.
     CreateForwardedContainer: POST "/gantry/services/containers/forwarded" {} body(Value) -> 201 Json<OneOffCreated>;
+
+    /// Removes what a removed application has left on this node.
+    CleanUpNode: POST "/gantry/tasks/cleanup" {} body(NodeCleanup) -> 200 Json<NodeCleanupResult>;
 
     /// Sets the faults that this node injects.
     SetInjections: PUT "/gantry/injections" {} body(Value) -> 200 Json<()>;

@@ -40,5 +40,6 @@ mod parameter;
 pub mod plans;
 pub mod resources;
 pub mod schedulers;
+pub mod worker;
 
 pub use endpoint::{Endpoint, Operation, Output, Request, SEGMENT};

@@ -6,13 +6,16 @@
 
 pub mod api;
 mod compare;
+mod labels;
 mod status;
 
 pub use compare::{is_other_mode, is_unchanged, without_added_labels};
+pub use labels::{give_containers, stored_dependencies, take_containers};
 pub use status::{ApplicationStatus, DeploymentState, DeploymentStatus, Failure, Progress, Stage};
 
 use crate::{FieldError, Metadata, Resource, from_value};
-use gantry_model::id::{ConfigId, SecretId, ServiceId};
+use gantry_model::fault::FaultSpec;
+use gantry_model::id::ServiceId;
 use gantry_model::service::{PortConfig, ServiceSpec};
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -25,6 +28,8 @@ pub use gantry_model::service::LABEL_STACK;
 
 /// Label that holds the hash of a service's or network's Compose configuration.
 pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
+/// Label that holds the project name on containers and volumes. `docker compose` filters by it.
+pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 /// Label that holds a service's key in its Compose file.
 pub const LABEL_SERVICE: &str = "com.docker.compose.service";
 /// Label that holds the Compose project directory. Only `gantry up` sets it.
@@ -48,12 +53,10 @@ pub struct Application {
     pub remove_first: Vec<ServiceId>,
     /// Services to remove once the deployment has succeeded.
     pub remove_last: Vec<ServiceId>,
-    /// The secrets that the user who submitted the deployment is allowed to remove. After the deployment
-    /// succeeds, any of these secrets that are no longer used are removed.
-    pub removable_secrets: Vec<SecretId>,
-    /// The configs that the user who submitted the deployment is allowed to remove. After the deployment
-    /// succeeds, any of these configs that are no longer used are removed.
-    pub removable_configs: Vec<ConfigId>,
+    /// Whether to remove the application's unused secrets and configs if the deployment changes a service.
+    pub prune: bool,
+    /// The faults that run once the deployment has succeeded. Unset leaves the faults as they are.
+    pub faults: Option<Vec<FaultSpec>>,
     /// Time at which the deployment fails if it has not finished.
     #[schemars(with = "Option<gantry_model::time::Time>")]
     pub deadline: Option<Timestamp>,
@@ -182,6 +185,17 @@ pub enum Condition {
     Healthy,
     /// The dependency has exited successfully (`service_completed_successfully`).
     Completed,
+}
+
+impl Condition {
+    /// Converts Compose's name of a condition. Unknown names mean [`Self::Started`].
+    pub fn from_compose(text: &str) -> Self {
+        match text {
+            "service_healthy" => Self::Healthy,
+            "service_completed_successfully" => Self::Completed,
+            _ => Self::Started,
+        }
+    }
 }
 
 /// The operation that a deployment is authorized to perform on a service.

@@ -36,6 +36,7 @@ mod raw;
 pub mod rebalance;
 pub mod release;
 mod release_files;
+pub mod removal;
 pub mod reservation;
 mod resource;
 pub mod silence;

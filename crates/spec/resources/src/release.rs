@@ -2,6 +2,7 @@
 
 use crate::application::Dependencies;
 use crate::{FieldError, Metadata, Resource, from_value};
+use gantry_model::fault::FaultSpec;
 use gantry_model::service::ServiceSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,10 @@ pub struct Release {
     pub services: BTreeMap<String, ServiceSpec>,
     /// The dependencies of each service, by key.
     pub dependencies: BTreeMap<String, Dependencies>,
+    /// The keys of the services whose image was resolved from a tag.
+    pub tracked_images: BTreeSet<String>,
+    /// The faults that run with the release.
+    pub faults: Vec<FaultSpec>,
     /// Omitted from responses. See `GET /gantry/applications/{name}/releases/{number}/files`.
     #[serde(skip_serializing_if = "ReleaseFiles::is_empty")]
     pub files: ReleaseFiles,

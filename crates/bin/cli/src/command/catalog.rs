@@ -1,6 +1,7 @@
 //! `gantry catalog …`: installs applications from templates (docs/guides/catalog.md).
 
-mod install;
+pub mod built_in;
+pub mod install;
 mod source;
 pub mod template;
 
@@ -9,7 +10,9 @@ use super::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
-use clap::Subcommand;
+use built_in::BuiltIn;
+use clap::{Subcommand, ValueEnum};
+use gantry_compose::Variables;
 use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
 use gantry_resources::catalog::Catalog as Stored;
 use gantry_resources::{RawResource, Resource, from_value};
@@ -60,11 +63,27 @@ pub enum Catalog {
 }
 
 /// A template that can be installed.
-struct Entry {
+pub struct Entry {
     name: String,
     template: Template,
-    /// The Compose file, or `None` for an add-on.
-    file: Option<String>,
+    source: Source,
+}
+
+/// Where a template's project comes from.
+enum Source {
+    /// The Compose file from a catalog.
+    File(String),
+    BuiltIn(BuiltIn),
+}
+
+impl From<BuiltIn> for Entry {
+    fn from(kind: BuiltIn) -> Self {
+        Self {
+            name: kind.definition().name.to_owned(),
+            template: kind.template(),
+            source: Source::BuiltIn(kind),
+        }
+    }
 }
 
 impl Catalog {
@@ -73,15 +92,7 @@ impl Catalog {
         match self {
             Self::Add { name, source } => add(name, &source, context).await,
             Self::Install(arguments) => install::run(arguments, context).await,
-            Self::Ls { format, quiet } => {
-                let mut rows = List::new(&[("NAME", "Name"), ("DESCRIPTION", "Description")], "Name");
-                for Entry { name, template, .. } in entries(context).await? {
-                    let mut row = json!(template).as_object().cloned().unwrap_or_default();
-                    row.insert("Name".to_owned(), name.into());
-                    rows.push_object(row);
-                }
-                rows.print(&ListOptions { format: format.as_deref(), quiet })
-            }
+            Self::Ls { format, quiet } => list(format.as_deref(), quiet, context).await,
             Self::Rm { name } => {
                 context.client.call(RemoveResource { kind: Stored::KIND.into(), name: name.clone() }).await?;
                 table::line(&name);
@@ -97,7 +108,24 @@ impl Catalog {
     }
 }
 
-async fn add(name: String, source: &str, context: &Context) -> Result<()> {
+/// Prints the templates.
+pub async fn list(format: Option<&str>, quiet: bool, context: &Context) -> Result<()> {
+    let mut rows = List::new(&[("NAME", "Name"), ("DESCRIPTION", "Description")], "Name");
+    for Entry { name, template, .. } in entries(context).await? {
+        let mut row = json!(template).as_object().cloned().unwrap_or_default();
+        row.insert("Name".to_owned(), name.into());
+        rows.push_object(row);
+    }
+    rows.print(&ListOptions { format, quiet })
+}
+
+/// Deploys the template with this name as the application `name`.
+pub async fn install(template: &str, name: &str, given: &Variables, context: &Context) -> Result<()> {
+    install::install(&find(template, context).await?, name, given, None, context).await
+}
+
+/// Copies the templates at `source` into the catalog `name`.
+pub async fn add(name: String, source: &str, context: &Context) -> Result<()> {
     gantry_model::team::check_name(&name).map_err(|error| Error::invalid(error.to_string()))?;
     let catalog = source::fetch(&name, source, context).await?;
     ensure_cluster(context).await?;
@@ -120,12 +148,12 @@ async fn entries(context: &Context) -> Result<Vec<Entry>> {
         }
         other => other?,
     };
-    let mut entries: Vec<Entry> = install::built_in().collect();
+    let mut entries: Vec<Entry> = BuiltIn::value_variants().iter().map(|&kind| kind.into()).collect();
     for catalog in catalogs {
         for (name, file) in from_value::<Stored>(&catalog.spec).map(|it| it.templates).unwrap_or_default() {
             let name = format!("{}/{name}", catalog.metadata.name);
             match Template::parse(&file) {
-                Ok(template) => entries.push(Entry { name, template, file: Some(file) }),
+                Ok(template) => entries.push(Entry { name, template, source: Source::File(file) }),
                 Err(error) => eprintln!("WARNING: skipping template {name}: {}", error.sentence()),
             }
         }
@@ -138,11 +166,14 @@ async fn find(name: &str, context: &Context) -> Result<Entry> {
     found.ok_or_else(|| Error::invalid(format!("no such template: {name}. See `gantry catalog ls`")))
 }
 
-fn show(Entry { name, template, file }: Entry, wants_file: bool) -> Result<()> {
+fn show(Entry { name, template, source }: Entry, wants_file: bool) -> Result<()> {
     if wants_file {
-        let advice =
-            || Error::invalid(format!("to get the files of {name}, run `gantry addon create --no-deploy`"));
-        table::out(&file.ok_or_else(advice)?);
+        let Source::File(file) = source else {
+            return Err(Error::invalid(format!(
+                "to get the files of {name}, run `gantry addon create --no-deploy`"
+            )));
+        };
+        table::out(&file);
         return Ok(());
     }
     let columns =

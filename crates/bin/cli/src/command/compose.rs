@@ -16,7 +16,7 @@ pub mod containers;
 mod create;
 mod deployment;
 mod digests;
-mod down;
+pub mod down;
 mod events;
 mod exec;
 mod exit_condition;
@@ -45,13 +45,12 @@ pub mod releases;
 pub mod remote;
 mod report;
 mod resources;
-mod restart;
 mod rm;
 pub mod routes;
 mod run;
 mod scale;
 mod single_container;
-mod stop;
+pub mod stop;
 pub mod test_stage;
 mod transfers;
 mod unsupported;
@@ -127,7 +126,7 @@ pub enum Action {
     /// Run a one-off command on a service
     Run(Box<run::Arguments>),
     /// Restart services by replacing their containers one at a time
-    Restart(restart::Arguments),
+    Restart(stop::Restart),
     /// Stop services
     Stop(stop::Stop),
     /// Start stopped services
@@ -374,7 +373,8 @@ impl Files {
         ])
     }
 
-    fn named(name: String) -> Files {
+    /// Selects the application `name`, with the Compose files of the current directory if there are any.
+    pub fn named(name: String) -> Files {
         Files { project_name: Some(name), ..Files::default() }
     }
 
@@ -442,7 +442,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         Action::Stop(arguments) => stop::stop(arguments, files, context).await,
         Action::Start(arguments) => stop::start(arguments, files, context).await,
         Action::Ls(arguments) => list::run(arguments, context).await,
-        Action::Restart(restart) => restart::run(restart, files, context).await,
+        Action::Restart(restart) => stop::restart(restart, files, context).await,
         Action::Scale(scale) => scale::run(scale, files, context).await,
         Action::Watch(watch) => watch::run(watch, files, context).await,
         Action::Releases(show) => releases::show(show, files, context).await,

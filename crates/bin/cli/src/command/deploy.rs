@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
-use gantry_compose::Variables;
+use gantry_endpoints::worker::Checkout;
 use recipe::Recipe;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -37,7 +37,7 @@ pub fn compose_file(dir: &Path) -> Option<PathBuf> {
 }
 
 /// Arguments of `gantry deploy`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Arguments {
     /// Application name [default: the directory or repository name]
     #[arg(short, long, visible_alias = "project-name", value_name = "NAME")]
@@ -57,8 +57,6 @@ pub struct Arguments {
     /// Build the stage "test" of each Dockerfile first, and deploy only if that succeeds
     #[arg(long, conflicts_with = "receive")]
     test: bool,
-    #[command(flatten)]
-    checkout: checkout::Checkout,
     /// Create a Git repository in DIR that deploys on push
     #[arg(long, value_name = "DIR", conflicts_with = "source")]
     receive: Option<String>,
@@ -75,12 +73,27 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if let Some(dir) = &arguments.receive {
         return receive::prepare(dir, &arguments, context);
     }
+    build_and_run(arguments, None, context).await
+}
+
+/// Tests, builds and runs a checkout of the Git controller as the application `name`.
+pub async fn run_checkout(name: String, checkout: Checkout, context: &Context) -> Result<()> {
+    let source = format!("{}/{}", checkout.root.display(), checkout.directory);
+    let arguments = Arguments { name: Some(name), replicas: 1, test: true, source, ..Arguments::default() };
+    build_and_run(arguments, Some(&checkout), context).await
+}
+
+async fn build_and_run(
+    mut arguments: Arguments,
+    checkout: Option<&Checkout>,
+    context: &Context,
+) -> Result<()> {
     let source = Source::find(&arguments.source, arguments.name.as_deref())?;
-    let variables = arguments.checkout.variables()?;
-    let has_file = compose_file(&source.dir).is_some()
-        || variables.as_ref().is_some_and(|it| it.contains_key("COMPOSE_FILE"));
-    let text = arguments.checkout.origin.as_ref().unwrap_or(&source.origin).clone();
-    let origin = Origin { text, has_made_file: !has_file };
+    let variables = checkout.map(|checkout| &checkout.variables);
+    let has_file =
+        compose_file(&source.dir).is_some() || variables.is_some_and(|it| it.contains_key("COMPOSE_FILE"));
+    let text = checkout.map_or(&source.origin, |checkout| &checkout.origin).clone();
+    let origin = Origin { text, has_made_file: !has_file, ..Origin::default() };
     if has_file && !arguments.show_dockerfile {
         let alone = [
             ("--publish", arguments.publish.is_some()),
@@ -94,7 +107,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             )));
         }
         let files = Files::of_dir(&source.dir, source.name);
-        return deploy(files, variables, &arguments, origin, context).await;
+        return deploy(files, checkout, &arguments, origin, context).await;
     }
     let recipe = Recipe::find(&source.dir)?;
     if arguments.show_dockerfile {
@@ -113,30 +126,29 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     for name in recipe.ignored_processes(&source.dir) {
         eprintln!("WARNING: the Procfile's {name:?} process is not started. To run it, add a Compose file");
     }
-    let mut arguments = arguments;
-    arguments.env.extend(variables.iter().flatten().map(|(name, value)| format!("{name}={value}")));
+    arguments.env.extend(variables.into_iter().flatten().map(|(name, value)| format!("{name}={value}")));
     if arguments.publish.is_none() {
         arguments.publish = present_port(&source.name, context).await;
     }
-    let file = project(&arguments, &source, &recipe)?;
+    let file = project(&arguments, &source, &recipe, checkout.is_some_and(|it| it.preview.is_some()))?;
     let files = Files::of_file(file.path(), source.name.clone());
-    deploy(files, variables, &arguments, origin, context).await?;
+    deploy(files, checkout, &arguments, origin, context).await?;
     report_address(&source.name, context).await
 }
 
 async fn deploy(
     files: Files,
-    variables: Option<Variables>,
+    checkout: Option<&Checkout>,
     arguments: &Arguments,
     origin: Origin,
     context: &Context,
 ) -> Result<()> {
-    let mut project = match variables {
-        Some(variables) => compose_file::read_with(files, variables, context).await?,
+    let mut project = match checkout {
+        Some(checkout) => compose_file::read_with(files, checkout.variables.clone(), context).await?,
         None => super::compose::project::read(files, Vec::new(), context).await?,
     };
-    arguments.checkout.adapt(&mut project, Path::new(&arguments.source))?;
-    if origin.has_made_file || arguments.checkout.origin.is_some() {
+    checkout.map_or(Ok(()), |checkout| checkout::adapt(&mut project, checkout))?;
+    if origin.has_made_file || checkout.is_some() {
         // Do not record a Compose file that is temporary.
         project.files.clear();
         project.dir.clone_from(&origin.text);
@@ -155,7 +167,12 @@ async fn present_port(name: &str, context: &Context) -> Option<String> {
 }
 
 /// Writes a temporary single-service Compose file as JSON, which is valid YAML.
-fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<tempfile::NamedTempFile> {
+fn project(
+    arguments: &Arguments,
+    source: &Source,
+    recipe: &Recipe,
+    is_preview: bool,
+) -> Result<tempfile::NamedTempFile> {
     // If the user sets `PORT`, the published port must forward to it.
     let told = arguments.env.iter().rev().find_map(|variable| variable.strip_prefix("PORT=")?.parse().ok());
     let own = told.unwrap_or(recipe.port);
@@ -196,7 +213,7 @@ fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<te
         "init": true,
         "x-gantry": {"lifecycle": "swarm"},
     });
-    if arguments.checkout.preview.is_some() {
+    if is_preview {
         // The preview's own hostname replaces this one.
         service["x-gantry"]["host"] = SERVICE.into();
     }
@@ -249,9 +266,10 @@ mod tests {
         {
             let arguments =
                 crate::command::parse(words.split(' ').map(str::to_owned).collect::<Vec<_>>()).unwrap();
-            let file: Value =
-                serde_json::from_reader(project(&arguments, &source, &recipe).unwrap().reopen().unwrap())
-                    .unwrap();
+            let file: Value = serde_json::from_reader(
+                project(&arguments, &source, &recipe, false).unwrap().reopen().unwrap(),
+            )
+            .unwrap();
             assert_eq!(file["services"][SERVICE]["ports"][0]["target"], target, "{words}");
         }
     }

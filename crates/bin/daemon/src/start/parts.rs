@@ -1,7 +1,7 @@
 //! Opens the daemon's subsystems and wires them together.
 
 use super::{StartError, addresses, api, blocking, configs, file, replace};
-use crate::settings::{self, Settings};
+use crate::settings::Settings;
 use gantry_api_server::Daemon;
 use gantry_auth::{AuthNode, Authorizer};
 use gantry_build_service::{BuildEnv, BuildService, Tenants};
@@ -263,11 +263,10 @@ impl<'s> Node<'s> {
             settings: settings.dashboard.clone(),
             name: self.name.clone(),
             run_root: settings.run_root.clone(),
-            api_socket: settings.hosts.iter().find_map(|host| match host {
-                settings::Host::Unix(path) => Some(path.clone()),
-                settings::Host::Tcp(_) => None,
-            }),
-            clients: self.clients.clone(),
+            api: gantry_worker::LocalApi {
+                clients: self.clients.clone(),
+                authorizer: Arc::clone(authorizer),
+            },
             cluster: cluster.clone(),
             authorizer: Arc::clone(authorizer),
             access: Access::open(&settings.data_root, &settings.dashboard)?,

@@ -8,7 +8,7 @@ use crate::proto::dispatcher_client::DispatcherClient;
 use crate::request::Request;
 use gantry_model::id::ResourceId;
 use gantry_planner::State;
-use gantry_planner::application::Submission;
+use gantry_planner::application::{Submission, removal};
 use gantry_planner::kinds::{self, PutMode};
 use gantry_resources::silence::Silences;
 use gantry_resources::{RawResource, Resource, ResourceKey};
@@ -73,6 +73,15 @@ impl Cluster {
             *id = ResourceId::from_random(crate::manager::writes::random()?);
         }
         self.write(Request::Deploy(Box::new(submission))).await.map(drop)
+    }
+
+    /// Starts a removal that has passed admission.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`removal::submit`] rejects it, this node is not a manager, or there is no leader.
+    pub async fn remove_application(&self, submission: removal::Submission) -> Result<()> {
+        self.write(Request::Remove(Box::new(submission))).await.map(drop)
     }
 
     /// Updates a resource's status and returns whether it changed.

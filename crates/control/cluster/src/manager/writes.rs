@@ -78,6 +78,10 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         Request::Deploy(submission) => {
             change(manager, |state| application::submit(state, &submission, manager.store.now())).await
         }
+        Request::Remove(submission) => {
+            change(manager, |state| application::removal::submit(state, &submission, manager.store.now()))
+                .await
+        }
         Request::RaiseFeatureVersion => change(manager, upgrade::raise).await,
         Request::BeginMove { task, node, fresh } => {
             change(manager, |state| {

@@ -2,7 +2,7 @@
 
 use super::rollout::Rollout;
 use super::service_state::ServiceState;
-use super::{is_up_to_date, ports, references, releases};
+use super::{faults, is_up_to_date, ports, references, releases};
 use crate::change::Change;
 use crate::draft::Plan;
 use crate::edit;
@@ -119,6 +119,10 @@ impl Step<'_> {
             return Ok(());
         }
         if self.status.stage == Stage::ReleasePorts {
+            // A fault that the release has dropped must not hold up its rollout.
+            if let Some(wanted) = &spec.faults {
+                self.extend(faults::remove_others(&self.state, &self.application.metadata.name, wanted));
+            }
             self.set_ports(&spec.port_moves.release)?;
             self.status.stage = Stage::AcquirePorts;
         }
@@ -204,6 +208,22 @@ impl Step<'_> {
         {
             self.remove(&spec.remove_last)?;
             self.end(&rollout, DeploymentState::Succeeded);
+            if let Err(error) = self.start_faults() {
+                (self.status.state, self.status.error) = (DeploymentState::Failed, error.to_string());
+            }
+        }
+        Ok(())
+    }
+
+    fn start_faults(&mut self) -> Result<(), ValidationError> {
+        let Typed { metadata, spec, .. } = self.application;
+        let wanted = spec.faults.as_deref().unwrap_or_default();
+        for new in faults::new_faults(&self.state, &metadata.name, wanted)? {
+            let mut resource = crate::fault::resource(new);
+            (resource.metadata.id, resource.metadata.owner) =
+                (self.ids.resource(), faults::owner(&metadata.name));
+            self.push(Change::create(resource.into()))?;
+            self.status.started_faults.push(new.name.clone());
         }
         Ok(())
     }
@@ -358,10 +378,7 @@ impl Step<'_> {
     /// Returns whether `time` has passed. If `time` is still in the future, schedules the next plan for no
     /// later than `time`.
     fn has_passed(&mut self, time: Timestamp) -> bool {
-        if self.now < time {
-            self.plan.wake_at = Some(self.plan.wake_at.map_or(time, |other| other.min(time)));
-        }
-        self.now >= time
+        self.plan.has_passed(self.now, time)
     }
 
     fn write_status(mut self, advanced: Result<(), Failure>) {
@@ -381,8 +398,9 @@ impl Step<'_> {
         // Finish the release in the same batch, so that clients see both complete together.
         self.extend(releases::finish(&self.state));
         // Do this last, so the secrets of a newly expired release are removed along with the release.
-        if self.status.state == DeploymentState::Succeeded && !self.status.changed.is_empty() {
-            self.extend(releases::remove_unused_data(&self.state, self.application.spec));
+        let Typed { metadata, spec, .. } = self.application;
+        if self.status.state == DeploymentState::Succeeded && spec.prune && !self.status.changed.is_empty() {
+            self.extend(releases::remove_unused_data(&self.state, &metadata.name));
         }
     }
 }

@@ -56,9 +56,9 @@ pub(super) fn record(
     if let Some(last) = all.last().filter(|last| has_same_services(last.spec, new))
         && matches!(status_of(state, *last).state, ReleaseState::Succeeded | ReleaseState::Staged)
     {
-        if new.files.compose.is_some() && new.files.compose != last.spec.files.compose {
-            let mut edited = last.spec.clone();
-            edited.files.compose.clone_from(&new.files.compose);
+        let mut edited = Release { tracked_images: new.tracked_images.clone(), ..last.spec.clone() };
+        edited.files.compose = new.files.compose.clone().or(edited.files.compose);
+        if edited != *last.spec {
             let spec = RawResource::new(Release::KIND, &last.metadata.name, &edited).spec;
             changes.push(Change::replace(RawResource { spec, ..last.raw.clone() }.into()));
         }
@@ -86,7 +86,7 @@ fn has_same_services(stored: &Release, new: &Release) -> bool {
     let has = |(key, wanted)| {
         stored.services.get(key).is_some_and(|spec| without_added_labels(spec, wanted) == *wanted)
     };
-    stored.services.len() == new.services.len() && new.services.iter().all(has)
+    stored.faults == new.faults && stored.services.len() == new.services.len() && new.services.iter().all(has)
 }
 
 /// Returns the changes that bring the status of each unfinished release up to date. The changes also remove
@@ -202,18 +202,20 @@ fn has_version(state: &State, stored: &ServiceSpec, released: &ServiceSpec) -> b
     is_up_to_date(state, &stored, &released)
 }
 
-/// Returns the changes that delete an application's unused secrets and configs. An object is deleted only if
-/// the application lists it as removable and no service, rollback spec or release refers to it.
-pub(super) fn remove_unused_data(state: &State, application: &Application) -> Vec<Change> {
-    let secrets = application.removable_secrets.iter().filter_map(|id| state.secret(id));
+/// Returns the changes that delete the application's secrets and configs that no service, rollback spec or
+/// release refers to.
+pub(super) fn remove_unused_data(state: &State, name: &str) -> Vec<Change> {
     // Keep certificates: any route may use one, and the planner cannot read their hostnames.
-    let secrets = secrets.filter(|secret| {
-        !secret.spec.labels.contains_key(CERTIFICATE_LABEL)
+    let secrets = state.secrets().iter().filter(|secret| {
+        secret.application.as_deref() == Some(name)
+            && !secret.generated
+            && !secret.spec.labels.contains_key(CERTIFICATE_LABEL)
             && usage::secret(state, secret).next().is_none()
             && crate::cluster_volume::secret_user(state, secret).is_none()
     });
-    let configs = application.removable_configs.iter().filter_map(|id| state.config(id));
-    let configs = configs.filter(|config| usage::config(state, config).next().is_none());
+    let configs = state.configs().iter().filter(|config| {
+        config.application.as_deref() == Some(name) && usage::config(state, config).next().is_none()
+    });
     let secrets = secrets.map(|secret| ObjectRef::Secret(secret.id.clone()));
     secrets.chain(configs.map(|config| ObjectRef::Config(config.id.clone()))).map(Change::delete).collect()
 }

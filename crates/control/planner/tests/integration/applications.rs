@@ -1,6 +1,7 @@
 //! Tests for application deployments: ordering, failures, releases and leader changes.
 
 mod lifecycle;
+mod ownership;
 mod staged;
 
 use crate::simulation::{Rng, seeds};
@@ -72,7 +73,7 @@ impl Cluster {
             spec: Application {
                 services,
                 port_moves,
-                removable_secrets: world.state.secrets().iter().map(|secret| secret.id.clone()).collect(),
+                prune: true,
                 submitter: self.submitter.clone(),
                 is_rollback: self.is_rollback,
                 ..Application::default()
@@ -101,7 +102,7 @@ impl Cluster {
     fn create_secret(&mut self, name: &str, with_labels: &[(&str, &str)]) -> SecretId {
         let id = SecretId::parse(self.world.ids.resource().as_str()).expect("an id");
         let spec = DataSpec { name: name.into(), labels: labels(with_labels), ..DataSpec::default() };
-        let secret = Secret { id: id.clone(), spec, ..Secret::default() };
+        let secret = Secret { id: id.clone(), spec, application: Some("shop".into()), ..Secret::default() };
         self.world.apply(&[Change::create(Object::Secret(Box::new(secret)))]);
         id
     }
@@ -233,6 +234,16 @@ fn services_are_written_in_dependency_order_and_only_if_changed() {
     assert_eq!((again.changed.len(), again.release), (0, Some(1)));
     assert_eq!(Vec::from_iter(cluster.deploy(shop(2)).changed), ["migrate", "web"]);
     assert_eq!(cluster.releases(), [(1, "succeeded"), (2, "succeeded")]);
+}
+
+#[test]
+fn the_default_rollback_skips_releases_that_did_not_succeed() {
+    let mut cluster = Cluster::new(1);
+    let mut after = |image: &str| {
+        cluster.deploy(single(image));
+        application::operations::find_release(&cluster.world.state, "shop", None).map(|it| it.number).ok()
+    };
+    assert_eq!(["web:1", "broken", "web:3", "broken"].map(&mut after), [None, Some(1), Some(1), Some(3)]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The `/gantry/applications` endpoints.
 
-use super::services::deploy;
+use super::services::{deploy, operations, removal};
 use super::settings::{missing, state};
 use crate::daemon::Shared;
 use crate::routing::Routes;
@@ -20,6 +20,14 @@ pub(super) fn routes() -> Routes {
         .endpoint(release_files)
         .endpoint(deploy::check)
         .endpoint(deploy::submit)
+        .endpoint(operations::roll_back)
+        .endpoint(operations::redeploy)
+        .endpoint(operations::stop)
+        .endpoint(operations::start)
+        .endpoint(operations::restart)
+        .endpoint(removal::submit)
+        .endpoint(removal::inspect)
+        .endpoint(removal::clean_up)
         .endpoint(cancel)
 }
 

@@ -201,7 +201,10 @@ async fn create(
 }
 
 /// Applies the daemon's default driver options to a new network.
-fn add_default_options(spec: &mut NetworkSpec, defaults: &BTreeMap<String, BTreeMap<String, String>>) {
+pub(super) fn add_default_options(
+    spec: &mut NetworkSpec,
+    defaults: &BTreeMap<String, BTreeMap<String, String>>,
+) {
     let driver = if spec.driver.is_empty() { "bridge" } else { &spec.driver };
     if spec.config_from.is_none()
         && let Some(options) = defaults.get(driver)
@@ -239,7 +242,7 @@ async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) ->
                 user.sandbox_id.short()
             )));
         }
-        daemon.remove_cluster_network(&network).await?;
+        daemon.cluster.remove_network(network.id.as_str()).await?;
     } else {
         // This removal cannot be forced and loses no data, so it must work even if no manager is reachable.
         let names = BTreeSet::from([service_target(&network)]);

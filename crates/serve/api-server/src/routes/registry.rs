@@ -15,7 +15,7 @@ pub(super) fn routes() -> Routes {
 
 async fn show(daemon: Shared, _: InspectRegistry) -> Result<RegistryInfo, ApiError> {
     let address = daemon.settings.registry_address.map(|address| address.to_string());
-    let (tags, usage, waste) = ask(&daemon, "failed to inspect the registry", |registry| {
+    let (tags, usage, reclaimable) = ask(&daemon, "failed to inspect the registry", |registry| {
         Ok((registry.tags()?, registry.usage()?, registry.reclaimable(Options::default().blob_grace)?))
     })
     .await?;
@@ -24,7 +24,7 @@ async fn show(daemon: Shared, _: InspectRegistry) -> Result<RegistryInfo, ApiErr
         directory: daemon.settings.registry_dir.to_string_lossy().into_owned(),
         repositories: tags.into_iter().map(|(name, tags)| Repository { name, tags }).collect(),
         usage: BlobUsage { blobs: usage.blobs as u64, size: usage.bytes },
-        reclaimable: BlobUsage { blobs: waste.blobs, size: waste.bytes },
+        reclaimable: BlobUsage { blobs: reclaimable.blobs, size: reclaimable.bytes },
     })
 }
 

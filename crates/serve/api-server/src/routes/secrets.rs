@@ -13,9 +13,11 @@ use gantry_executor::certificates::{TlsHosts, certificates};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::secret::{DataSpec, Secret};
-use gantry_planner::{find, usage};
+use gantry_model::service::ServiceSpec;
+use gantry_planner::{State, find, usage};
 use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
+use jiff::Timestamp;
 use serde_json::json;
 
 pub(super) fn routes() -> Routes {
@@ -94,19 +96,9 @@ async fn update(
 }
 
 async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) -> Reply {
-    let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());
-    // The leader checks all other references, but its planner cannot parse certificates or routes.
-    let mut tls_hosts = TlsHosts::default();
+    let state = daemon.cluster.state().await?;
     if let Ok(secret) = find::secret(&state, &id)
-        && secret.spec.labels.contains_key(CERTIFICATE_LABEL)
-        && let hosts = tls_hosts.by_service(&state)
-        && let Some((user, host)) = usage::certificate(
-            &state,
-            &secret.spec.name,
-            &certificates(&state),
-            |spec| hosts.get(&spec.name).cloned().unwrap_or_default(),
-            now,
-        )
+        && let Some((user, host)) = certificate_user(&state, &secret, daemon.cluster.now())
     {
         return Err(ApiError::bad_request(format!(
             "secret '{}' is in use by {} and is the only certificate for {host}. First add another \
@@ -117,4 +109,18 @@ async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) ->
     }
     daemon.cluster.remove_secret(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
+}
+
+/// Returns a service and hostname that have no other certificate than `secret`. The leader checks all other
+/// references to a secret, but its planner cannot parse certificates or routes.
+pub(super) fn certificate_user(
+    state: &State,
+    secret: &Secret,
+    now: Timestamp,
+) -> Option<(usage::User, String)> {
+    secret.spec.labels.get(CERTIFICATE_LABEL)?;
+    let mut tls_hosts = TlsHosts::default();
+    let hosts = tls_hosts.by_service(state);
+    let of_service = |spec: &ServiceSpec| hosts.get(&spec.name).cloned().unwrap_or_default();
+    usage::certificate(state, &secret.spec.name, &certificates(state), of_service, now)
 }

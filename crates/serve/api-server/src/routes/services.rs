@@ -4,9 +4,12 @@ mod conflicts;
 pub(super) mod deploy;
 mod dry_run;
 mod extensions;
+mod objects;
 mod one_off;
+pub(super) mod operations;
 mod ports;
 mod preflight;
+pub(super) mod removal;
 
 use super::swarm::version;
 use super::tasks::log_stream;

@@ -47,16 +47,16 @@ pub fn require_new(principal: &Principal, name: &str, service: &Service) -> Resu
     principal.require(&application_resource(principal, Verb::Read, &metadata).operation(Verb::Read))
 }
 
-/// Checks that the principal may create an empty application, and adds the labels required by the grant's
-/// selector.
+/// Checks that the principal has `verb` on an application without services, and adds the labels required by
+/// the grant's selector.
 ///
 /// # Errors
 ///
-/// Returns 403 if no grant allows creating services under the application's name.
-pub fn claim(principal: &Principal, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
+/// Returns 403 if no grant allows that for services under the application's name.
+pub fn claim(principal: &Principal, verb: Verb, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
     principal
-        .claim(Verb::Create, Kind::Service, name, labels)
-        .or_else(|_| principal.claim(Verb::Create, Kind::Service, &service_pattern(name), labels))
+        .claim(verb, Kind::Service, name, labels)
+        .or_else(|_| principal.claim(verb, Kind::Service, &service_pattern(name), labels))
 }
 
 /// Requires permission to add a service to an application.

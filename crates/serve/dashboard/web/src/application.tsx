@@ -1,24 +1,23 @@
-// Application-level actions, which the manager runs through its CLI.
+// Application-level actions, which the manager runs in a worker.
 
 import { act, ask as request } from "./api";
 import type { Member } from "./everywhere";
 import type { Service } from "./live";
 import { to } from "./route";
+import type { ComposeFile } from "./schema";
 import { ask, Opener, type Question } from "./ui";
 import { quoted } from "./words";
 
 /** A deployment request to the manager. */
 export interface Order {
   Name: string;
-  Act: "up" | "preview" | "rollback" | "stop" | "start" | "restart" | "down" | "templates" | "install" | "catalog";
+  Act: "up" | "redeploy" | "rollback" | "stop" | "start" | "restart" | "down" | "templates" | "install" | "catalog";
   /** The template to install, or the source of a catalog. */
   Source?: string;
-  File?: string;
+  /** The values of a template's parameters. */
   Variables?: Record<string, string>;
-  /** The deployed secrets by key. Each is kept unless `Variables` has a new value. */
-  Secrets?: Record<string, string>;
-  /** Whether to pull all images, even those that the manager has. */
-  Pull?: boolean;
+  File?: ComposeFile;
+  DryRun?: boolean;
   /** The name of a secret with registry credentials. */
   RegistrySecret?: string;
   Release?: number;

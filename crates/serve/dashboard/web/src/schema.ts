@@ -42,6 +42,7 @@ export const PATHS = {
   ListQuotas: "/gantry/quotas",
   InspectQuota: "/gantry/quotas/{owner}",
   InspectRegistry: "/gantry/registry",
+  InspectRemoval: "/gantry/removals/{name}",
   ListKinds: "/gantry/resources",
   ListApplicationResources: "/gantry/resources/application",
   InspectApplicationResource: "/gantry/resources/application/{name}",
@@ -73,6 +74,8 @@ export const PATHS = {
   InspectRebalanceResource: "/gantry/resources/rebalance/{name}",
   ListReleaseResources: "/gantry/resources/release",
   InspectReleaseResource: "/gantry/resources/release/{name}",
+  ListRemovalResources: "/gantry/resources/removal",
+  InspectRemovalResource: "/gantry/resources/removal/{name}",
   ListReservationResources: "/gantry/resources/reservation",
   InspectReservationResource: "/gantry/resources/reservation/{name}",
   ListSilenceResources: "/gantry/resources/silence",
@@ -145,6 +148,7 @@ export interface Operations {
   ListQuotas: { parameters: {  }; response: Array<QuotaStatus> };
   InspectQuota: { parameters: { owner: string; }; response: QuotaStatus };
   InspectRegistry: { parameters: {  }; response: RegistryInfo };
+  InspectRemoval: { parameters: { name: string; }; response: RemovalProgress };
   ListKinds: { parameters: {  }; response: Array<KindInfo> };
   ListApplicationResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ApplicationResource> };
   InspectApplicationResource: { parameters: { name: string; }; response: ApplicationResource };
@@ -176,6 +180,8 @@ export interface Operations {
   InspectRebalanceResource: { parameters: { name: string; }; response: RebalanceResource };
   ListReleaseResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReleaseResource> };
   InspectReleaseResource: { parameters: { name: string; }; response: ReleaseResource };
+  ListRemovalResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<RemovalResource> };
+  InspectRemovalResource: { parameters: { name: string; }; response: RemovalResource };
   ListReservationResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReservationResource> };
   InspectReservationResource: { parameters: { name: string; }; response: ReservationResource };
   ListSilenceResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<SilenceResource> };
@@ -213,7 +219,7 @@ export type ActiveInjections = { Injections: Array<Injection>; Warnings: Array<s
 export type Alert = { About: string; Advice: string; IsOfCluster?: boolean; Node?: string; Rule: string; Severity: Severity; SilencedBy?: Array<string>; Since: string; Summary: string; };
 export type AppArmor = { Mode?: string; };
 export type AppArmorInput = { Mode?: string; };
-export type ApplicationInput = { Deadline?: string | null; IsRollback?: boolean; PortMoves?: PortMovesInput; RemovableConfigs?: Array<string>; RemovableSecrets?: Array<string>; RemoveFirst?: Array<string>; RemoveLast?: Array<string>; SecretKey?: SecretKeyInput; Services?: Record<string, ComponentInput>; Submitter?: string | null; Trace?: string; };
+export type ApplicationInput = { Deadline?: string | null; Faults?: Array<FaultSpecInput> | null; IsRollback?: boolean; PortMoves?: PortMovesInput; Prune?: boolean; RemoveFirst?: Array<string>; RemoveLast?: Array<string>; SecretKey?: SecretKeyInput; Services?: Record<string, ComponentInput>; Submitter?: string | null; Trace?: string; };
 export type ApplicationResource = { Kind: "application"; Metadata: Metadata; Spec: ApplicationInput; Status: ApplicationStatus | null; };
 export type ApplicationStatus = { Deployments: Array<DeploymentStatus>; };
 export type Artifact = { Config?: string | null; Digest?: string; Documents: Array<Document>; Kind: string; };
@@ -268,7 +274,7 @@ export type CsiOperation = { Action: CsiAction; ID: string; NodeID: string; Task
 export type CsiVolume = { AccessibleTopology: Array<Topology>; CapacityBytes: number; GantryAttachRequired: boolean; VolumeContext: Record<string, string>; VolumeID: string; };
 export type DependencyInput = { Condition?: ConditionInput; Optional?: boolean; Restart?: boolean; };
 export type DeploymentState = "running" | "succeeded" | "failed" | "cancelled";
-export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; State: DeploymentState; User: string; };
+export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; StartedFaults: Array<string>; State: DeploymentState; User: string; };
 export type DeviceMapping = { CgroupPermissions: string; PathInContainer: string; PathOnHost: string; };
 export type DeviceMappingInput = { CgroupPermissions?: string; PathInContainer?: string; PathOnHost?: string; };
 export type DeviceRequest = { Capabilities: Array<Array<string>> | null; Count: number; DeviceIDs: Array<string> | null; Driver: string; Options: Record<string, string> | null; };
@@ -298,13 +304,14 @@ export type FaultResource = { Kind: "fault"; Metadata: Metadata; Spec: FaultSett
 export type FaultSettings = Record<string, Array<string>>;
 export type FaultSettingsInput = Record<string, Array<string>>;
 export type FaultSpec = { Labels: Record<string, string>; Name: string; Settings: FaultSettings; };
+export type FaultSpecInput = { Labels?: Record<string, string>; Name?: string; Settings?: FaultSettingsInput; };
 export type FaultState = "waiting" | "running" | "recovering" | "done" | "stopped";
 export type FaultStatus = { LastRound: number; StoppedAt: string | null; };
 export type FileTarget = { GID: string; Mode: number; Name: string; UID: string; };
 export type FileTargetInput = { GID?: string; Mode?: number; Name?: string; UID?: string; };
-export type GcDecision = "goes" | "could go" | "stays";
-export type GcEntry = { Fate: GcDecision; ID: string; Kind: string; LastUsed: string; Name: string; Size: number; Why: string; };
-export type GcReport = { DiskSize: number; DiskUsed: number; Enabled: boolean; High: number; Low: number; Things: Array<GcEntry>; };
+export type GcDecision = "remove" | "reclaimable" | "keep";
+export type GcEntry = { Decision: GcDecision; ID: string; Kind: string; LastUsed: string; Name: string; Reason: string; Size: number; };
+export type GcReport = { DiskSize: number; DiskUsed: number; Enabled: boolean; Entries: Array<GcEntry>; High: number; Low: number; };
 export type GenericResource = { DiscreteResourceSpec?: DiscreteResource | null; NamedResourceSpec?: NamedResource | null; };
 export type GenericResourceInput = { DiscreteResourceSpec?: DiscreteResourceInput | null; NamedResourceSpec?: NamedResourceInput | null; };
 export type GitEnvironment = { Application: string; Commit: string; DeployedCommit: string; IsReported: boolean; Log: string; Ref: string; State: GitEnvironmentState; UpdatedAt: string | null; };
@@ -344,6 +351,7 @@ export type JobProblemKind = "failing" | "stuck" | "late";
 export type JobSpec = { After: Array<JobDependency>; Backoff: string; Deadline: string; EachNode: boolean; Failover: boolean; Keep: number; KeepFor: string; Missed: Missed; Overlap: Overlap; Parallel: number; Priority: number; Resident: ResidentTrigger | null; Retries: number; Schedule: string; Shards: Array<Shard>; Singleton: boolean; Timeout: string; Webhook: string; Zone: string; };
 export type JobState = "idle" | "waiting" | "running" | "paused" | "stopped";
 export type JobStep = { Command?: Array<string>; Image?: string; MountsVolumes?: boolean; Retries?: number; TimeoutMillis?: number; };
+export type KeptObject = { Object: ObjectName; User: string; };
 export type KindInfo = { Description: string; Kind: string; };
 export type Lifecycle = "swarm" | "compose" | "one-off" | "once";
 export type LifecycleInput = "swarm" | "compose" | "one-off" | "once";
@@ -387,13 +395,16 @@ export type NodeProgress = { NodeID: string; Services: Record<string, number>; S
 export type NodeRolloutInput = { Action: NodeActionInput; Nodes: Array<string>; TimeoutSeconds: number; };
 export type NodeRolloutResource = { Kind: "node-rollout"; Metadata: Metadata; Spec: NodeRolloutInput; Status: NodeRolloutStatus | null; };
 export type NodeRolloutStatus = { Current: NodeProgress | null; Done: Array<string>; Message: string; State: OperationState; };
+export type NodeSnapshot = { TakenAt: string; Volumes: Record<string, string>; };
 export type NodeStep = "waiting" | "draining" | "running" | "recovering";
+export type ObjectName = { Kind: "service"; Name: string; } | { Kind: "network"; Name: string; } | { Kind: "secret"; Name: string; } | { Kind: "config"; Name: string; } | { Kind: "volume"; Name: string; };
 export type OciBundle = { Config: Record<string, unknown>; Id: string; Warnings: Array<string>; };
 export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes" | "Preload" | { Backup: BackupSource; } | { BackupSnapshot: string; } | { Prune: Retention; } | { CheckBackup: BackupSource; } | { Restore: BackupSource; };
 export type OperationState = "running" | "succeeded" | "failed";
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
 export type OverallStatus = "ok" | "warning" | "critical" | "unknown";
 export type Overlap = "allow" | "skip" | "queue" | "replace";
+export type PendingNode = { Error: string; Snapshot: NodeSnapshot | null; };
 export type PersistentVolumeInput = { Filesystem?: string; SizeBytes?: number; };
 export type Placement = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatform>; Preferences?: Array<PlacementPreference>; };
 export type PlacementInput = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatformInput>; Preferences?: Array<PlacementPreferenceInput>; };
@@ -433,13 +444,18 @@ export type RebalanceInput = { Services: Array<string>; TimeoutSeconds: number; 
 export type RebalanceResource = { Kind: "rebalance"; Metadata: Metadata; Spec: RebalanceInput; Status: RebalanceStatus | null; };
 export type RebalanceStatus = { Current: TaskMove | null; Message: string; Moved: number; ServicesDone: number; Skipped: Record<string, string>; Slots: Array<number>; State: OperationState; };
 export type RecreateInput = "if_needed" | "always" | "never";
-export type RegistryInfo = { Address: string | null; Blobs: number; Directory: string; Repositories: Array<Repository>; Size: number; Waste: BlobUsage; };
+export type RegistryInfo = { Address: string | null; Blobs: number; Directory: string; Reclaimable: BlobUsage; Repositories: Array<Repository>; Size: number; };
 export type ReleaseFiles = { BuildLog: string; Compose: ComposeFile | null; };
 export type ReleaseFilesInput = { BuildLog?: string; Compose?: ComposeFileInput | null; };
-export type ReleaseInput = { Dependencies?: Record<string, Record<string, DependencyInput>>; Files?: ReleaseFilesInput; Number?: number; Services?: Record<string, ServiceSpecInput>; Source?: string; User?: string; };
+export type ReleaseInput = { Dependencies?: Record<string, Record<string, DependencyInput>>; Faults?: Array<FaultSpecInput>; Files?: ReleaseFilesInput; Number?: number; Services?: Record<string, ServiceSpecInput>; Source?: string; TrackedImages?: Array<string>; User?: string; };
 export type ReleaseResource = { Kind: "release"; Metadata: Metadata; Spec: ReleaseInput; Status: ReleaseStatus | null; };
 export type ReleaseState = "running" | "staged" | "succeeded" | "failed" | "cancelled" | "aborted";
 export type ReleaseStatus = { Reason: string; StagedServices: Array<string>; State: ReleaseState; };
+export type RemovalInput = { Application?: string; Configs?: Array<string>; Containers?: SelectorInput | null; Mounted?: Array<string>; Networks?: Array<string>; Secrets?: Array<string>; Services?: Record<string, string>; Volumes?: SelectorInput | null; };
+export type RemovalProgress = { GracePeriod: number; Kept: Array<KeptObject>; Name: string; Removed: Array<ObjectName>; Services: Array<string>; State: RemovalState; Waiting: Array<WaitingFor>; };
+export type RemovalResource = { Kind: "removal"; Metadata: Metadata; Spec: RemovalInput; Status: RemovalStatus | null; };
+export type RemovalState = "running" | "blocked" | "finished";
+export type RemovalStatus = { FinishedAt: string | null; Kept: Array<KeptObject>; Nodes: Record<string, PendingNode>; Removed: Array<ObjectName>; };
 export type Replicated = { Replicas: number | null; };
 export type ReplicatedInput = { Replicas?: number | null; };
 export type ReplicatedJob = { MaxConcurrent: number | null; TotalCompletions: number | null; };
@@ -460,7 +476,7 @@ export type RestartConditionInput = "none" | "on-failure" | "any";
 export type Retention = Record<string, number>;
 export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type RouteHistory = { ClientErrors: Array<number>; Requests: Array<number>; Route: string; Seconds: Array<number>; ServerErrors: Array<number>; Service: string; Times: Array<number>; };
-export type Run = { Cause: Cause; Due: string; EndedAt: string | null; ID: RunId; Job: string; JobID: string; Needs?: Array<UpstreamRun>; Number: number; Origin: RunId | null; ReadyAt: string; Reason: string; Shards: Array<Shard>; StartedAt: string | null; State: RunState; Tasks: number; Untold?: boolean; Version: Version; };
+export type Run = { Cause: Cause; Due: string; EndedAt: string | null; ID: RunId; Job: string; JobID: string; Needs?: Array<UpstreamRun>; Number: number; Origin: RunId | null; ReadyAt: string; Reason: string; Shards: Array<Shard>; StartedAt: string | null; State: RunState; Tasks: number; Unnotified?: boolean; Version: Version; };
 export type RunId = string;
 export type RunState = "blocked" | "waiting" | "running" | "stopping" | "succeeded" | "failed" | "stopped" | "skipped" | "missed";
 export type ScheduledMinimumInput = { DurationSeconds: number; Min: number; Schedule: string; };
@@ -472,6 +488,7 @@ export type SecretKey = string;
 export type SecretKeyInput = string;
 export type SecretReference = { File?: FileTarget | null; SecretID: string; SecretName: string; };
 export type SecretReferenceInput = { File?: FileTargetInput | null; SecretID?: string; SecretName?: string; };
+export type SelectorInput = { Except?: Array<string>; Labels?: Record<string, string>; Only?: Array<string> | null; Prefix?: string; };
 export type SelinuxContext = { Disable: boolean; Level: string; Role: string; Type: string; User: string; };
 export type SelinuxContextInput = { Disable?: boolean; Level?: string; Role?: string; Type?: string; User?: string; };
 export type ServersTransportInput = { InsecureSkipVerify?: boolean; RootCAs?: Array<string>; ServerName?: string; };
@@ -545,6 +562,7 @@ export type VolumeSnapshot = { CreatedAt: string; Name: string; Path: string; };
 export type VolumeStandbyInput = { IntervalSeconds: number; NodeID?: string; };
 export type VolumeStandbyResource = { Kind: "volume-standby"; Metadata: Metadata; Spec: VolumeStandbyInput; Status: VolumeStandbyStatus | null; };
 export type VolumeStandbyStatus = { CopiedAt?: string | null; ID: string; Message: string; NodeID: string; Outdated: Array<VolumeInstance>; Promoting: boolean; Source: VolumeInstance; };
+export type WaitingFor = { Error: string; IsDown: boolean; Node: string; Tasks: Array<string>; Volumes: Array<string>; };
 export type WeightDevice = { Path: string; Weight: number; };
 export type WeightDeviceInput = { Path?: string; Weight?: number; };
 export type Whoami = { By: string; ExpiresAt?: string | null; Grants: Array<Grant>; Groups: Array<string>; HasUsers: boolean; Name: string; Only: Array<Grant>; TokenID?: string; };

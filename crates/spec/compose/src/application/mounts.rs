@@ -167,16 +167,6 @@ fn literals(map: BTreeMap<String, String>) -> BTreeMap<String, String> {
     map.into_iter().map(|(key, value)| (key, literal(&value))).collect()
 }
 
-/// Returns whether `volume` is a name generated for one of the service's anonymous volumes.
-pub fn is_nameless_volume(project: &str, service: &str, volume: &str) -> bool {
-    let rest = volume.strip_prefix(project).and_then(|rest| rest.strip_prefix('_'));
-    let rest = rest.and_then(|rest| rest.strip_prefix(service)).and_then(|rest| rest.strip_prefix('_'));
-    let is_digest =
-        |text: &str| text.len() == DIGEST_SUFFIX_LEN && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let is_slot = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    rest.and_then(|rest| rest.split_once('_')).is_some_and(|(hash, slot)| is_digest(hash) && is_slot(slot))
-}
-
 /// Builds the mount for an anonymous volume. When `docker compose` recreates a container, the new container
 /// keeps the anonymous volumes. To match that behavior, each replica's volume gets a generated name that
 /// stays the same across updates.

@@ -2,11 +2,15 @@
 
 use super::{Component, SecretKey};
 use crate::release_files::ReleaseFiles;
+use gantry_model::fault::FaultSpec;
 use gantry_model::network::NetworkSpec;
+use gantry_model::pull_auth::PullAuth;
 use gantry_model::secret::DataSpec;
+use gantry_model::service::{ConfigReference, SecretReference};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// The body of `POST /gantry/applications/{name}/deploy`, and of its dry run,
 /// `POST /gantry/applications/{name}/check`.
@@ -17,6 +21,8 @@ pub struct DeployRequest {
     /// application. If a newer deployment has been submitted since, or a deployment is still running, the
     /// request fails with 409.
     pub generation: u64,
+    /// Whether to cancel a running deployment instead of failing. A refused request cancels nothing.
+    pub replace: bool,
     /// The services to create or update, by key.
     pub services: BTreeMap<String, Component>,
     /// The names of services to remove before any service is created or updated.
@@ -28,14 +34,14 @@ pub struct DeployRequest {
     /// If this field is set, the deployment records `services` as a new release. The value describes where
     /// the release came from, such as a directory or a commit.
     pub release_source: Option<String>,
-    /// The Compose file and build log to store with the release. A rollback keeps the Compose file of the
-    /// release that it restores.
+    /// The Compose file and build log to store with the release.
     #[serde(skip_serializing_if = "ReleaseFiles::is_empty")]
     pub release_files: ReleaseFiles,
-    /// For a rollback, the number of the release to restore. If a network, secret or config that the services
-    /// use has been recreated since that release, the new object must have the same owner as the original.
-    /// With `ReleaseSource`, blue-green and canary services get a rolling update, which needs no promotion.
-    pub rollback_to: Option<u64>,
+    /// The keys of the services whose `NAME:TAG@DIGEST` was resolved from the tag, so that a redeployment may
+    /// resolve it again.
+    pub tracked_images: BTreeSet<String>,
+    /// The faults of the release. They start when the deployment has succeeded.
+    pub faults: Vec<FaultSpec>,
     /// Whether the bind mount sources are paths on the manager that receives this request. If true, a service
     /// with a new bind mount is pinned to that manager's node.
     pub has_local_paths: bool,
@@ -43,23 +49,138 @@ pub struct DeployRequest {
     pub timeout: Option<u64>,
     /// Salt for the content hash in secret names. Ignored if the application already has a salt.
     pub secret_key: SecretKey,
-    /// Used only in a dry run. Lists the networks that the client will create, if they are missing, before it
-    /// submits the real deployment.
+    /// The application's networks. The leader creates the missing ones when it accepts the deployment. An
+    /// existing one that the application does not own is a conflict, and so it is for secrets and configs.
     pub networks: Vec<NetworkSpec>,
-    /// Secrets that the client will create beforehand (dry run only).
+    /// The networks that have an explicit name, which other applications with the same access labels may own.
+    pub explicit_networks: BTreeSet<String>,
+    /// The application's secrets. `Data` can be omitted in a dry run, or if the application has the secret.
     pub secrets: Vec<DataSpec>,
-    /// Configs that the client will create beforehand (dry run only).
+    /// The application's configs. `Data` can be omitted in a dry run, or if the application has the config.
     pub configs: Vec<DataSpec>,
+    /// The secrets whose content the managers generate.
+    pub generated_secrets: Vec<GeneratedSecret>,
+}
+
+/// A password, or a text that contains passwords. It is created once, and removed only with the volumes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct GeneratedSecret {
+    /// The name and labels. Without `Data` or `Template`, the content is 64 random hexadecimal digits.
+    pub spec: DataSpec,
+    /// The content, in which `{NAME}` stands for an earlier generated secret of the request.
+    pub template: String,
+    /// Whether the response that creates the secret includes its content.
+    pub show: bool,
+}
+
+/// The body of `POST /gantry/applications/{name}/stop`, `…/start` and `…/restart`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct LifecycleRequest {
+    /// The keys of the services. Empty selects all.
+    pub services: Vec<String>,
+    /// Whether a restart leaves out the services that depend on these with `restart: true`.
+    pub no_deps: bool,
+    /// Deployment timeout in seconds.
+    pub timeout: Option<u64>,
+    /// Whether to only report the changes.
+    pub dry_run: bool,
+    /// The current contents of the files behind secrets and configs, for the services that start.
+    pub files: MountedFiles,
+}
+
+/// New versions of mounted secrets and configs. A version replaces the one that is mounted at the same path,
+/// if their names differ only in the hash.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct MountedFiles {
+    /// The secrets, as in a deployment.
+    pub secrets: Vec<DataSpec>,
+    /// The configs, as in a deployment.
+    pub configs: Vec<DataSpec>,
+    /// Where each service mounts secrets, by key.
+    pub secret_mounts: BTreeMap<String, Vec<SecretReference>>,
+    /// Where each service mounts configs, by key.
+    pub config_mounts: BTreeMap<String, Vec<ConfigReference>>,
+}
+
+/// The body of `POST /gantry/applications/{name}/rollback`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RollbackRequest {
+    /// The release to restore. The default is the latest successful release that is not running unchanged.
+    pub release: Option<u64>,
+    /// Registry credentials by service key, encoded like `X-Registry-Auth`. Other services keep theirs.
+    pub registry_auth: BTreeMap<String, PullAuth>,
+    /// Whether to only report the changes.
+    pub dry_run: bool,
+}
+
+/// The body of `POST /gantry/applications/{name}/redeploy`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RedeployRequest {
+    /// The release whose specs are deployed.
+    pub release: u64,
+    /// The digest that each of the release's `TrackedImages` has now, by service key.
+    pub digests: BTreeMap<String, String>,
+    /// Registry credentials by service key, encoded like `X-Registry-Auth`. Other services keep theirs.
+    pub registry_auth: BTreeMap<String, PullAuth>,
+}
+
+/// An object of an application.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "Kind", content = "Name", rename_all = "lowercase")]
+pub enum ObjectName {
+    /// A service, by key.
+    Service(String),
+    /// A network.
+    Network(String),
+    /// A secret.
+    Secret(String),
+    /// A config.
+    Config(String),
+    /// A volume.
+    Volume(String),
+}
+
+impl ObjectName {
+    /// Returns the kind, such as `network`, and the name.
+    pub fn parts(&self) -> (&'static str, &str) {
+        match self {
+            Self::Service(name) => ("service", name),
+            Self::Network(name) => ("network", name),
+            Self::Secret(name) => ("secret", name),
+            Self::Config(name) => ("config", name),
+            Self::Volume(name) => ("volume", name),
+        }
+    }
+}
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name) = self.parts();
+        write!(f, "{kind} {name}")
+    }
 }
 
 /// The changes planned by a deployment or dry run.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeployResponse {
-    /// The generation of the new deployment; 0 for a dry run.
+    /// The generation of the new deployment; 0 for a dry run, or if there was nothing to deploy.
     pub generation: u64,
     /// Release number, if the deployment records a release.
     pub release: Option<u64>,
+    /// The release that a rollback restores.
+    pub restored_release: Option<u64>,
+    /// The networks, secrets and configs that are created.
+    pub created: Vec<ObjectName>,
+    /// The keys of the services that are removed.
+    pub removed: Vec<String>,
+    /// The contents of the new generated secrets that have `Show`, by name. Empty for a dry run.
+    pub passwords: BTreeMap<String, String>,
     /// Planned change for each service, by key.
     pub services: BTreeMap<String, ServiceChange>,
     /// Whether published ports move between services.
@@ -79,7 +200,7 @@ pub enum ServiceChange {
     Restart,
     /// The service is created.
     Create,
-    /// The service is updated. The changed settings are listed only in a dry run.
+    /// The service is updated. The changed settings are listed if the client may read the service.
     Update(Vec<FieldChange>),
 }
 

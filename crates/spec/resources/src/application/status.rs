@@ -102,6 +102,8 @@ pub struct DeploymentStatus {
     pub progress: BTreeMap<String, Progress>,
     /// Hostnames of nodes that should run a task of a global service but are down.
     pub down_nodes: Vec<String>,
+    /// The names of the faults that the deployment started.
+    pub started_faults: Vec<String>,
     /// The services that failed.
     pub failures: Vec<Failure>,
     /// Services that were not started because a dependency failed.

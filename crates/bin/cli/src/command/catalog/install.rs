@@ -1,23 +1,22 @@
 //! `gantry catalog install`: deploys a template, or updates an application that was installed from it.
 
-use super::Entry;
-use super::template::{Kind, Parameter, Template, object_name};
-use crate::client::{Call, segment};
-use crate::command::addon::{self, Addon};
-use crate::command::backup::new_password;
+use super::built_in::BuiltIn;
+use super::template::object_name;
+use super::{Entry, Source};
 use crate::command::compose::releases::Origin;
-use crate::command::compose::{project, up};
-use crate::command::parse;
+use crate::command::compose::{Files, compose_file, project, up};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
-use gantry_compose::Variables;
-use gantry_model::secret::{DataSpec, Secret};
+use gantry_compose::{Project, Variables};
 use serde_json::Value;
+use std::path::PathBuf;
 
-/// The label with the template's name, on an application's containers and generated secrets.
+/// The number of nodes that an add-on needs to survive the loss of one.
+const HA_NODES: i64 = 3;
+/// The label with the template's name, on an application's containers.
 const LABEL_TEMPLATE: &str = "org.gantry.template";
 /// The label with the values of the parameters as JSON, on an application's containers.
 const LABEL_VALUES: &str = "org.gantry.template.values";
@@ -36,25 +35,14 @@ pub struct Arguments {
     name: String,
 }
 
-/// Returns the built-in templates, which are the add-ons.
-pub fn built_in() -> impl Iterator<Item = Entry> {
-    let parameter = |name: &str, kind, default, description: &str| Parameter {
-        name: name.to_owned(),
-        kind,
-        default,
-        description: description.to_owned(),
-        ..Parameter::default()
-    };
-    let parameters = vec![
-        parameter("ha", Kind::Boolean, false.into(), "Run several members, to survive the loss of a node"),
-        parameter("backup", Kind::Boolean, false.into(), "Take daily backups. Backups must be set up first"),
-        parameter("size", Kind::String, "".into(), "Size limit of each member's volume, such as 20g"),
-    ];
-    addon::kinds().map(move |(name, description)| Entry {
-        name,
-        template: Template { description, parameters: parameters.clone() },
-        file: None,
-    })
+/// A directory in which the user keeps the project of a built-in template.
+pub struct ProjectDir {
+    /// The directory, which need not exist.
+    pub path: PathBuf,
+    /// The value of the secret `password`, in place of a random one.
+    pub password: Option<String>,
+    /// Whether to deploy the project after writing it.
+    pub deploys: bool,
 }
 
 /// Runs the command.
@@ -63,58 +51,101 @@ pub async fn run(Arguments { set, template, name }: Arguments, context: &Context
         Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
         None => Err(Error::invalid(format!("--set {text:?}: expected NAME=VALUE"))),
     };
-    let given = set.iter().map(pair).collect::<Result<Variables>>()?;
-    project::ensure_cluster(context).await?;
-    let entry = super::find(&template, context).await?;
-    let Some(file) = &entry.file else {
-        return install_addon(
-            template,
-            name,
-            &entry.template.values(&given, &Variables::default())?,
-            context,
-        )
-        .await;
-    };
-    let values = entry.template.values(&given, &installed_values(&entry, &name, context).await?)?;
-    let mut project = entry.template.project(file, &name, &values)?;
-    for service in project.services.values_mut() {
-        service.labels.insert(LABEL_TEMPLATE.to_owned(), template.clone());
-        service.labels.insert(LABEL_VALUES.to_owned(), serde_json::json!(values).to_string());
-        service
-            .labels
-            .insert(LABEL_HOSTNAMES.to_owned(), Vec::from_iter(entry.template.hostnames()).join(","));
-    }
-    project.volumes.iter_mut().for_each(|(key, volume)| volume.name = object_name(&name, key));
-    project.networks.iter_mut().for_each(|(key, network)| network.name = object_name(&name, key));
-    let created = create_passwords(&entry, &name, context).await?;
-    let origin = Origin { text: format!("template {template}"), has_made_file: false };
-    project.files.clear();
-    project.dir.clone_from(&origin.text);
-    let deployed = up::deploy_project(project, false, origin, context).await;
-    // After other errors, a database may already use its password.
-    if deployed.as_ref().is_err_and(|error| matches!(error.innermost(), Error::Daemon { status: 403, .. })) {
-        for name in created {
-            let _in_use = context.client.execute(Call::delete(format!("/secrets/{}", segment(&name)))).await;
-        }
-    }
-    deployed
+    super::install(&template, &name, &set.iter().map(pair).collect::<Result<_>>()?, context).await
 }
 
-/// Returns whether the caller could have created `secret`. A secret with another team's labels may have a
-/// value that this team has chosen. Only the daemon knows which labels it adds, so this creates a secret to
-/// compare.
-async fn is_own(secret: &DataSpec, template: &str, context: &Context) -> Result<bool> {
-    let labels = [(LABEL_TEMPLATE.to_owned(), template.to_owned())].into();
-    let name = format!("{}.{:.8}", secret.name, new_password()?);
-    let probe = DataSpec { name, labels, data: DataSpec::encoded(b"-"), ..DataSpec::default() };
-    if secret.labels == probe.labels || secret.labels.get(LABEL_TEMPLATE).is_none_or(|it| it != template) {
-        return Ok(secret.labels == probe.labels);
+/// Deploys a template as the application `name`, with the `given` values of its parameters.
+pub async fn install(
+    entry: &Entry,
+    name: &str,
+    given: &Variables,
+    dir: Option<ProjectDir>,
+    context: &Context,
+) -> Result<()> {
+    let values = entry.template.values(given, &installed_values(entry, name, context).await?)?;
+    let shown = entry.template.passwords().filter(|it| it.show);
+    let origin = Origin {
+        text: format!("template {}", entry.name),
+        shown_passwords: shown.map(|it| (object_name(name, &it.name), it.name.clone())).collect(),
+        ..Origin::default()
+    };
+    let temporary;
+    let mut project = match &entry.source {
+        Source::File(file) => load(entry, file, name, &values)?,
+        Source::BuiltIn(kind) => {
+            let path = match &dir {
+                Some(dir) => &dir.path,
+                None => {
+                    temporary = tempfile::tempdir().map_err(Error::io("create a temporary directory"))?;
+                    temporary.path()
+                }
+            };
+            kind.write(name, &values, path)?;
+            warn(*kind, &values, context).await?;
+            let path = std::path::absolute(path).map_err(Error::io("get the current directory"))?;
+            compose_file::read_with(Files::of_dir(&path, name.to_owned()), Variables::default(), context)
+                .await?
+        }
+    };
+    match dir {
+        Some(dir) => deploy_dir(project, dir, origin, context).await?,
+        None => {
+            // Do not record a Compose file that is temporary.
+            project.files.clear();
+            project.dir.clone_from(&origin.text);
+            up::deploy_project(project, false, origin, context).await?;
+        }
     }
-    context.client.execute(Call::post("/secrets/create").json(&probe)).await?;
-    let path = format!("/secrets/{}", segment(&probe.name));
-    let stored = context.client.get::<Secret>(path.clone()).await;
-    context.client.execute(Call::delete(path)).await?;
-    Ok(stored?.spec.labels == secret.labels)
+    if let Source::BuiltIn(kind) = entry.source {
+        table::line(&format!(
+            "To connect a service, add this to its Compose file:\n\n    x-gantry:\n      addons: {{{}: {name}}}",
+            kind.definition().variable
+        ));
+    }
+    Ok(())
+}
+
+/// Loads an untrusted template, and records its parameters for the next installation.
+fn load(entry: &Entry, file: &str, name: &str, values: &Variables) -> Result<Project> {
+    let mut project = entry.template.project(file, name, values)?;
+    let labels = [
+        (LABEL_TEMPLATE, entry.name.clone()),
+        (LABEL_VALUES, serde_json::json!(values).to_string()),
+        (LABEL_HOSTNAMES, Vec::from_iter(entry.template.hostnames()).join(",")),
+    ];
+    for service in project.services.values_mut() {
+        service.labels.extend(labels.clone().map(|(key, value)| (key.to_owned(), value)));
+    }
+    project.volumes.iter_mut().for_each(|(key, volume)| volume.name = object_name(name, key));
+    project.networks.iter_mut().for_each(|(key, network)| network.name = object_name(name, key));
+    Ok(project)
+}
+
+async fn warn(kind: BuiltIn, values: &Variables, context: &Context) -> Result<()> {
+    if kind == BuiltIn::Cassandra {
+        eprintln!("WARNING: the Cassandra template has not been tested, and does not enable authentication");
+    }
+    if values["ha"] == "true" && project::info(context).await?.int("Swarm.Nodes") < HA_NODES {
+        eprintln!(
+            "WARNING: with fewer than {HA_NODES} nodes, the add-on does not survive the loss of a node"
+        );
+    }
+    Ok(())
+}
+
+async fn deploy_dir(project: Project, dir: ProjectDir, origin: Origin, context: &Context) -> Result<()> {
+    let deployed = async {
+        // The project does not contain the password, so a later `gantry up` has to find it stored.
+        if let Some(password) = dir.password {
+            let mut secrets = project.secrets.clone();
+            secrets.entry("password".to_owned()).and_modify(|secret| secret.value.0 = Some(password));
+            let objects = Project { services: Default::default(), secrets, ..project.clone() };
+            project::ensure_cluster(context).await?;
+            up::create_objects(&objects, Default::default(), context).await?;
+        }
+        if dir.deploys { up::deploy_project(project, false, origin, context).await } else { Ok(()) }
+    };
+    deployed.await.inspect_err(|_| eprintln!("To try again, run `gantry up` in {}", dir.path.display()))
 }
 
 /// Returns the parameters of the application `name`. Fails if it was not installed from `entry`.
@@ -123,7 +154,7 @@ async fn installed_values(entry: &Entry, name: &str, context: &Context) -> Resul
     let label = |service: &Value, key: &str| {
         service.at("Spec.TaskTemplate.ContainerSpec.Labels")[key].as_str().unwrap_or_default().to_owned()
     };
-    match project::services(name, context).await?.first() {
+    match project::chosen(name, &[], context).await?.first() {
         None => Ok(Variables::default()),
         Some(service) if label(service, LABEL_TEMPLATE) == template => {
             let mut values: Variables =
@@ -135,52 +166,11 @@ async fn installed_values(entry: &Entry, name: &str, context: &Context) -> Resul
             }
             Ok(values)
         }
+        Some(_) if matches!(entry.source, Source::BuiltIn(_)) => {
+            Err(Error::invalid(format!("an application named {name} already exists. Choose another name")))
+        }
         Some(_) => Err(Error::invalid(format!(
             "application {name} already exists, and was not installed from {template}. Choose another name"
         ))),
     }
-}
-
-/// Creates the secrets that do not exist yet, and returns their names. Like volumes, they outlive `gantry
-/// down`.
-async fn create_passwords(entry: &Entry, application: &str, context: &Context) -> Result<Vec<String>> {
-    let mut created = Vec::new();
-    let stored: Vec<Secret> = context.client.get("/secrets").await?;
-    for parameter in entry.template.passwords() {
-        let name = object_name(application, &parameter.name);
-        match stored.iter().find(|it| it.spec.name == name) {
-            Some(secret) if is_own(&secret.spec, &entry.name, context).await? => continue,
-            Some(_) => {
-                return Err(Error::invalid(format!(
-                    "secret {name} already exists, and belongs to another team or to something other than {}. \
-                     Choose another application name",
-                    entry.name
-                )));
-            }
-            None => {}
-        }
-        let password = new_password()?;
-        let labels = [(LABEL_TEMPLATE.to_owned(), entry.name.clone())].into();
-        let spec =
-            DataSpec { name, labels, data: DataSpec::encoded(password.as_bytes()), ..DataSpec::default() };
-        context.client.execute(Call::post("/secrets/create").json(&spec)).await?;
-        created.push(spec.name);
-        if parameter.show {
-            table::line(&format!("{} (shown only once): {password}", parameter.name));
-        }
-    }
-    Ok(created)
-}
-
-async fn install_addon(kind: String, name: String, values: &Variables, context: &Context) -> Result<()> {
-    let dir = tempfile::tempdir().map_err(Error::io("create a temporary directory"))?;
-    let flags = values.iter().filter_map(|(flag, value)| match value.as_str() {
-        "" | "false" => None,
-        "true" => Some(format!("--{flag}")),
-        value => Some(format!("--{flag}={value}")),
-    });
-    let words = flags.chain([format!("--dir={}", dir.path().display()), "--".to_owned(), kind, name]);
-    let mut arguments: addon::Arguments = parse(words.collect())?;
-    arguments.is_temporary = true;
-    Addon::Create(arguments).run(context).await
 }

@@ -188,7 +188,7 @@ impl Template {
             .collect()
     }
 
-    /// Returns the project of the application `name`. Each password is an external secret.
+    /// Returns the project of the application `name`. Each password is a generated secret.
     pub fn project(&self, text: &str, name: &str, values: &Variables) -> Result<Project> {
         let mut project = load(text, name, values.clone())?;
         let secrets = std::mem::take(&mut project.secrets);
@@ -211,7 +211,8 @@ impl Template {
             if self.passwords().all(|it| it.name != key) {
                 return refuse(format!("secrets.{key}"), "each secret must be a parameter of type password");
             }
-            let secret = Secret { name: object_name(name, &key), external: true, ..Secret::default() };
+            let mut secret = Secret { name: object_name(name, &key), external: true, ..Secret::default() };
+            secret.extensions.set("x-gantry", "generate", Some("true"));
             project.secrets.insert(key, secret);
         }
         let hostnames: Vec<&String> = self.hostnames().filter_map(|name| values.get(name)).collect();

@@ -6,7 +6,7 @@
 use super::local_host::LocalHost;
 use super::{Files, remote};
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use gantry_compose::application::{HostFile, LABEL_KEY, LABEL_PATH};
 use gantry_compose::model::{Build, FileMount, Mode};
 use gantry_compose::{Host, Project, ReadError, Request, Variables, load, raw};
@@ -45,17 +45,14 @@ impl Host for FileHost<'_> {
     }
 }
 
-/// Loads a project from a [`ComposeFile`] in JSON on standard input.
+/// Loads a project from a [`ComposeFile`].
 ///
 /// The variables do not come from the environment, where a user could set those that control this process.
-pub async fn read(files: Files, context: &Context) -> Result<(Project, ComposeFile)> {
-    let invalid = |error: String| Error::invalid(format!("failed to read the Compose file: {error}"));
-    let input = LocalHost::default().read(STDIN).map_err(|error| invalid(error.to_string()))?;
-    let file: ComposeFile = serde_json::from_slice(&input).map_err(|error| invalid(error.to_string()))?;
+pub async fn read(files: Files, file: &ComposeFile, context: &Context) -> Result<Project> {
     let request = Request { files: vec![STDIN.to_owned()], ..files.request(Vec::new())? };
-    let mut project = load_file(&request, &file, context).await?;
+    let mut project = load_file(&request, file, context).await?;
     keep_secrets(&mut project, &file.secrets);
-    Ok((project, file))
+    Ok(project)
 }
 
 /// Loads a project from local files, with `variables` in place of the environment.

@@ -101,27 +101,6 @@ pub async fn of_application(project: &str, service: &str, context: &Context) -> 
     }
 }
 
-/// Warns about containers that cannot be stopped because their node is down. Prints nothing if the user lacks
-/// permission to list nodes or tasks.
-pub async fn warn_of_unreachable(services: &[Value], context: &Context) -> Result<()> {
-    let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
-    for node in nodes.list("").iter().filter(|node| node.text("Status.State") == "down") {
-        let query = Query::new().filters(&[format!("node={}", node.text("ID"))])?;
-        let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await.unwrap_or_default();
-        let runs = |service: &&Value| {
-            tasks.list("").iter().any(|task| is_alive(task) && task.text("ServiceID") == service.text("ID"))
-        };
-        for key in services.iter().filter(runs).map(project::key) {
-            let host = node.text("Description.Hostname");
-            message!(
-                "WARNING: node {host} is down, so {key} may still be running on that node. The container \
-                 will be removed when the node reconnects"
-            );
-        }
-    }
-    Ok(())
-}
-
 /// Returns whether the task's last reported state is starting or running.
 pub fn is_alive(task: &Value) -> bool {
     matches!(task.text("Status.State"), "starting" | "running") && !is_stopped(task)

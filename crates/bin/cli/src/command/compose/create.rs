@@ -1,9 +1,9 @@
 //! `gantry compose create`: creates an application's resources and services. No containers run until
 //! `gantry compose start`.
 
-use super::stop::take_containers;
 use gantry_compose::application::LABEL_SCALE;
 use gantry_model::service::{ServiceMode, ServiceSpec};
+use gantry_resources::application::take_containers;
 use std::collections::BTreeMap;
 
 /// Changes the service specs so that creating the services starts no containers. Each service is marked as

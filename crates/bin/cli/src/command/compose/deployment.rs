@@ -1,5 +1,7 @@
 //! Submits deployments to the managers and follows their progress. All orchestration happens on the managers.
 
+use super::json_progress::{Operation, Status};
+use super::ports::Addresses;
 use super::project::{self, key};
 use super::report::Report;
 use super::transfers::Transfers;
@@ -9,18 +11,19 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::terminal::interrupted;
 use crate::units;
-use gantry_api::error::{ObjectKind, RefusedObject};
+use gantry_api::error::{ErrorKind, ObjectKind, RefusedObject};
+use gantry_compose::application::LABEL_KEY;
 use gantry_compose::{Locations, Project};
 use gantry_endpoints::applications::{
     CancelDeployment, CheckDeployment, GetSecretKey, InspectApplication, SubmitDeployment,
 };
 use gantry_model::pull_auth::PullAuth;
-use gantry_resources::application::api::{DeployRequest, DeployResponse};
+use gantry_model::secret::DataSpec;
+use gantry_resources::application::api::{DeployRequest, DeployResponse, ObjectName, ServiceChange};
 use gantry_resources::application::{
     ApplicationStatus, DeploymentState, DeploymentStatus, Failure, SecretKey,
 };
 use jiff::Timestamp;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -28,6 +31,8 @@ use std::time::{Duration, Instant};
 const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(200)];
 /// How long to keep polling while the managers are unavailable, for example during a leader election.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of bytes of secret and config data in one request. This is half of the daemon's limit.
+const MAX_DATA_SIZE: usize = 4 << 20;
 
 /// Action to take if another deployment of the application is already in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,21 +52,23 @@ pub struct Deployments<'a> {
     is_quiet: bool,
     /// Source locations in the Compose files. Empty if no files were loaded.
     locations: Locations,
-    /// Maps each network's key in the Compose files to its name in the cluster.
-    networks: BTreeMap<String, String>,
+    /// The key in the Compose files of each network and secret, by its name in the cluster.
+    keys: BTreeMap<ObjectName, String>,
 }
 
 impl<'a> Deployments<'a> {
     /// Creates a deployment client for application `name`, with no Compose files attached.
     pub fn new(name: &'a str, is_quiet: bool, context: &'a Context) -> Self {
-        Self { name, context, is_quiet, locations: Locations::default(), networks: BTreeMap::new() }
+        Self { name, context, is_quiet, locations: Locations::default(), keys: BTreeMap::new() }
     }
 
     /// Attaches a project so that errors include the Compose file and line.
     pub fn with_files(self, project: &Project) -> Self {
         let networks =
-            project.networks.iter().map(|(key, network)| (key.clone(), network.name.clone())).collect();
-        Self { locations: project.locations.clone(), networks, ..self }
+            project.networks.iter().map(|(key, it)| (ObjectName::Network(it.name.clone()), key.clone()));
+        let secrets =
+            project.secrets.iter().map(|(key, it)| (ObjectName::Secret(it.name.clone()), key.clone()));
+        Self { locations: project.locations.clone(), keys: networks.chain(secrets).collect(), ..self }
     }
 
     /// Returns the application's secret key. If the application has no key yet, returns an empty key.
@@ -76,20 +83,8 @@ impl<'a> Deployments<'a> {
         }
     }
 
-    /// Fetches the application's status. Retries while the managers are unavailable, for example during a
-    /// leader election or daemon restart.
     async fn poll(&self) -> Result<ApplicationStatus> {
-        let begun = Instant::now();
-        loop {
-            match self.status().await {
-                Err(Error::Daemon { status: 500.., .. } | Error::Connect { .. } | Error::Http { .. })
-                    if begun.elapsed() < UNAVAILABLE_TIMEOUT =>
-                {
-                    tokio::time::sleep(POLL_INTERVALS[1]).await;
-                }
-                other => return other,
-            }
-        }
+        retry_unavailable(async || self.status().await).await
     }
 
     /// Returns the number of deployments that were submitted so far.
@@ -97,20 +92,34 @@ impl<'a> Deployments<'a> {
         Ok(self.status().await?.generation())
     }
 
-    /// Returns whether a deployment is in progress.
-    pub async fn is_running(&self) -> Result<bool> {
-        Ok(self.status().await?.running().is_some())
-    }
-
-    /// Fails if a deployment was submitted after `generation`.
-    pub async fn require_generation(&self, generation: u64) -> Result<()> {
-        match self.status().await?.deployments.pop().filter(|last| last.generation > generation) {
-            Some(last) => Err(Error::Stream(format!(
-                "{} deployed {} while this command was running. Because of that newer deployment, the \
-                 application's remaining resources were not removed",
-                last.user, self.name
-            ))),
-            None => Ok(()),
+    /// Calls `submit` until no other deployment or removal is in its way.
+    pub async fn when_due<T>(
+        &self,
+        if_running: IfRunning,
+        mut submit: impl AsyncFnMut() -> Result<T>,
+    ) -> Result<T> {
+        let mut previous = String::new();
+        let mut has_said = false;
+        loop {
+            let message = match submit().await {
+                Err(Error::Daemon { kind: Some(ErrorKind::DeploymentConflict), message, .. }) => message,
+                result => return result,
+            };
+            // The managers cancel a deployment themselves, once they have admitted the next one.
+            if if_running != IfRunning::Cancel {
+                self.idle(if_running).await?;
+            }
+            // A conflict that outlasts the deployments is with a removal.
+            if previous == message {
+                if if_running == IfRunning::Fail {
+                    return Err(Error::Stream(message));
+                }
+                if !std::mem::replace(&mut has_said, true) {
+                    message!("waiting because {message}");
+                }
+                tokio::time::sleep(POLL_INTERVALS[1]).await;
+            }
+            previous = message;
         }
     }
 
@@ -155,42 +164,69 @@ impl<'a> Deployments<'a> {
         answer.map_err(|error| self.locate(error, request))
     }
 
-    /// Submits a deployment with the user's registry credentials. Returns `None` if a concurrent deployment
-    /// was submitted first.
-    pub async fn submit(&self, mut request: DeployRequest) -> Result<Option<DeployResponse>> {
+    /// Returns the user's credentials for the registry of an image.
+    pub fn credentials(&self, image: &str) -> Result<Option<PullAuth>> {
+        Ok(self.context.config()?.header_for(image)?.map(PullAuth::new))
+    }
+
+    /// Submits a deployment with the user's registry credentials.
+    pub async fn submit(&self, mut request: DeployRequest) -> Result<DeployResponse> {
         for container in
             request.services.values_mut().flat_map(|it| &mut it.spec.task_template.container_spec)
         {
-            container.pull_auth = self.context.config()?.header_for(&container.image)?.map(PullAuth::new);
+            container.pull_auth = self.credentials(&container.image)?;
         }
-        (request.networks, request.secrets, request.configs) = Default::default();
-        match self
-            .context
-            .client
-            .call(SubmitDeployment { name: self.name.into(), body: request.clone() })
-            .await
-        {
-            Ok(response) => {
-                response.warnings.iter().for_each(|warning| message!("WARNING: {warning}"));
-                Ok(Some(response))
-            }
-            Err(error @ Error::Daemon { status: 409, .. }) => {
-                let status = self.status().await?;
-                let is_late = status.running().is_some() || status.generation() != request.generation;
-                if is_late { Ok(None) } else { Err(self.locate(error, &request)) }
-            }
-            Err(error) => Err(self.locate(error, &request)),
-        }
+        let submit = SubmitDeployment { name: self.name.into(), body: request.clone() };
+        let response =
+            self.context.client.call(submit).await.map_err(|error| self.locate(error, &request))?;
+        response.created.iter().for_each(|object| Operation::Create.report_object(object));
+        Ok(response)
     }
 
-    /// Displays a deployment's progress until it finishes, and returns the keys of the changed services.
-    pub async fn follow(&self, submitted: &DeployResponse) -> Result<BTreeSet<String>> {
+    /// Stores the `contents` that `plan` would create, each part in a deployment without services. `base`
+    /// has the generation and secret key. Returns the new generation.
+    pub async fn upload(
+        &self,
+        contents: &Contents,
+        plan: &DeployResponse,
+        base: DeployRequest,
+    ) -> Result<u64> {
+        let secrets = contents.secrets.iter().map(|it| (ObjectName::Secret(it.name.clone()), it));
+        let configs = contents.configs.iter().map(|it| (ObjectName::Config(it.name.clone()), it));
+        let mut missing = secrets.chain(configs).filter(|(name, _)| plan.created.contains(name)).peekable();
+        let mut generation = base.generation;
+        while missing.peek().is_some() {
+            let (mut request, mut size) = (DeployRequest { generation, ..base.clone() }, 0);
+            while size < MAX_DATA_SIZE
+                && let Some((name, spec)) = missing.next()
+            {
+                let is_secret = matches!(name, ObjectName::Secret(_));
+                (if is_secret { &mut request.secrets } else { &mut request.configs }).push(spec.clone());
+                size += spec.data.len();
+            }
+            generation = self.submit(request).await?.generation;
+            self.wait(generation, &mut Report::new(true), &mut Transfers::new(self.name, self.context))
+                .await?;
+        }
+        Ok(generation)
+    }
+
+    /// Displays a deployment's progress until it finishes. After a success, runs `then` while the routes
+    /// settle.
+    pub async fn follow<T>(
+        &self,
+        submitted: &DeployResponse,
+        then: impl Future<Output = Result<T>>,
+    ) -> Result<(DeploymentStatus, T)> {
+        let (mut report, mut transfers) =
+            (Report::new(self.is_quiet), Transfers::new(self.name, self.context));
         let ended = tokio::select! {
-            ended = self.wait(submitted.generation) => ended,
+            ended = self.wait(submitted.generation, &mut report, &mut transfers) => ended,
             error = interrupted() => Err(error),
         };
         let ended = ended.inspect_err(|_| message!("If the deployment is still running, the managers will finish it. Run `gantry releases` to see the result."))?;
         if ended.state != DeploymentState::Succeeded {
+            drop(report);
             let error = self.explain(&ended).await;
             if submitted.moves_ports {
                 message!(
@@ -200,32 +236,60 @@ impl<'a> Deployments<'a> {
             }
             return Err(error);
         }
-        if !ended.changed.is_empty() {
-            converge::settled(self.context).await?;
-        }
-        Ok(ended.changed)
+        let settled =
+            async { if ended.changed.is_empty() { Ok(()) } else { converge::settled(self.context).await } };
+        let ((), settled, result) = tokio::join!(transfers.await_copies(&mut report), settled, then);
+        settled?;
+        Ok((ended, result?))
     }
 
-    /// Prints the result of a successful deployment, followed by `details`. The application only counts as
-    /// deployed if none of its services awaits promotion.
-    pub async fn report(&self, details: &str) -> Result<()> {
-        let mut staged = project::services(self.name, self.context).await?;
-        staged.retain(converge::awaits_promotion);
-        message!("{} {}{details}", self.name, if staged.is_empty() { "deployed" } else { "staged" });
-        for service in &staged {
+    /// Follows a deployment of new specs, and prints what it changed. The application only counts as deployed
+    /// if none of its services awaits promotion. Returns the addresses to print.
+    pub async fn finish(&self, submitted: &DeployResponse) -> Result<Addresses> {
+        submitted.warnings.iter().for_each(|warning| message!("WARNING: {warning}"));
+        Operation::Recreate.report_services(Status::Working, submitted);
+        let read = async {
+            if self.is_quiet {
+                Ok(Addresses::default())
+            } else {
+                Addresses::read(self.name, self.context).await
+            }
+        };
+        let (ended, addresses) = self.follow(submitted, read).await?;
+        Operation::Recreate.report_services(Status::Done, submitted);
+        if self.is_quiet {
+            return Ok(addresses);
+        }
+        for fault in &ended.started_faults {
+            message!("Started fault {fault}. Run `gantry fault report {fault}` to see its effects.");
+        }
+        let staged: Vec<_> = addresses.services.iter().filter(|it| converge::awaits_promotion(it)).collect();
+        let release = match (submitted.release, submitted.restored_release) {
+            (Some(new), Some(base)) if new != base => format!(" as release {new} (same as release {base})"),
+            (new, _) => new.map(|number| format!(" as release {number}")).unwrap_or_default(),
+        };
+        let state = if staged.is_empty() { "deployed" } else { "staged" };
+        message!("{} {state}{release}: {}", self.name, summary(&ended.changed, submitted));
+        for service in staged {
             message!("{} is {}", key(service), service.text("UpdateStatus.Message"));
         }
-        Ok(())
+        Ok(addresses)
     }
 
-    async fn wait(&self, generation: u64) -> Result<DeploymentStatus> {
-        let (mut report, begun) = (Report::new(self.is_quiet), Instant::now());
-        let mut transfers = Transfers::new(self.name, self.context);
+    async fn wait(
+        &self,
+        generation: u64,
+        report: &mut Report,
+        transfers: &mut Transfers<'_>,
+    ) -> Result<DeploymentStatus> {
+        let begun = Instant::now();
         loop {
-            let found = self.poll().await?.deployments.into_iter().find(|it| it.generation == generation);
+            let polled_at = Instant::now();
+            let (status, ()) = tokio::join!(self.poll(), transfers.show(report));
+            let found = status?.deployments.into_iter().find(|it| it.generation == generation);
             let deployment = found.ok_or_else(|| {
                 Error::Stream(format!(
-                    "cannot follow the deployment of {} because the deployment was removed or replaced",
+                    "the deployment of {} was canceled because the application was removed or deployed again",
                     self.name
                 ))
             })?;
@@ -236,14 +300,10 @@ impl<'a> Deployments<'a> {
                 .progress
                 .iter()
                 .for_each(|(key, progress)| report.say(key, &progress.message, progress.done));
-            if deployment.state == DeploymentState::Succeeded {
-                transfers.await_copies(&mut report).await;
-            }
             if deployment.state != DeploymentState::Running {
                 return Ok(deployment);
             }
-            transfers.show(&mut report).await;
-            tokio::time::sleep((begun.elapsed() / 10).clamp(POLL_INTERVALS[0], POLL_INTERVALS[1])).await;
+            pause(begun, polled_at).await;
         }
     }
 
@@ -285,7 +345,7 @@ impl<'a> Deployments<'a> {
         Error::Stream(lines.join("\n"))
     }
 
-    /// If `error` reports that the daemon rejected a service or network, rewrites the error to show where the
+    /// If `error` reports that the daemon rejected one of the objects, rewrites the error to show where the
     /// Compose file defines that object. The location replaces the object's name.
     fn locate(&self, error: Error, request: &DeployRequest) -> Error {
         let Error::Daemon { status, kind, object: Some(object), .. } = &error else { return error };
@@ -296,10 +356,15 @@ impl<'a> Deployments<'a> {
                 let service = request.services.iter().find(|(_, it)| it.spec.name == *name);
                 service.map(|(key, _)| self.locate_service(key, unnamed))
             }
-            ObjectKind::Network if self.networks.values().any(|known| known == name) => {
-                Some(self.locate_network(name, unnamed))
+            ObjectKind::Network => {
+                self.locate_key("networks", self.keys.get(&ObjectName::Network(name.clone())), name, unnamed)
             }
-            _ => None,
+            ObjectKind::Secret => {
+                let key = key_of(&request.secrets, name).or(self.keys.get(&ObjectName::Secret(name.clone())));
+                self.locate_key("secrets", key, name, unnamed)
+            }
+            ObjectKind::Config => self.locate_key("configs", key_of(&request.configs, name), name, unnamed),
+            ObjectKind::Unknown => None,
         };
         located.unwrap_or(error)
     }
@@ -312,31 +377,71 @@ impl<'a> Deployments<'a> {
         }
     }
 
-    /// Prefixes an error with the Compose file location of network `name`.
-    pub fn locate_network(&self, name: &str, error: Error) -> Error {
-        let key =
-            self.networks.iter().find(|(_, known)| *known == name).map(|(key, _)| format!("networks.{key}"));
-        match key.and_then(|key| Some((self.locations.find(&key)?, key))) {
-            Some((place, key)) => error.about(&format!("{place}: {key}")),
-            None => error.about(&format!("network {name}")),
+    /// Prefixes an error with the location of an entry in a top-level `section` of the Compose files.
+    fn locate_key(&self, section: &str, key: Option<&String>, name: &str, error: Error) -> Option<Error> {
+        let path = format!("{section}.{}", key?);
+        let (place, noun) = (self.locations.find(&path)?, section.trim_end_matches('s'));
+        Some(error.about(&format!("{place}: {path}: {noun} {name}")))
+    }
+}
+
+fn key_of<'d>(all: &'d [DataSpec], name: &str) -> Option<&'d String> {
+    all.iter().find(|it| it.name == name)?.labels.get(LABEL_KEY)
+}
+
+/// Secrets and configs that do not fit into one request.
+pub struct Contents {
+    secrets: Vec<DataSpec>,
+    configs: Vec<DataSpec>,
+}
+
+/// If the contents do not fit into one request, removes and returns them for [`Deployments::upload`].
+pub fn omit_large_contents(secrets: &mut [DataSpec], configs: &mut [DataSpec]) -> Option<Contents> {
+    let size: usize = secrets.iter().chain(&*configs).map(|it| it.data.len()).sum();
+    let contents =
+        (size > MAX_DATA_SIZE).then(|| Contents { secrets: secrets.to_vec(), configs: configs.to_vec() })?;
+    secrets.iter_mut().chain(configs).for_each(|it| it.data.clear());
+    Some(contents)
+}
+
+/// Repeats a request while the managers are unavailable, for example during a leader election or daemon
+/// restart.
+pub async fn retry_unavailable<T>(request: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let begun = Instant::now();
+    loop {
+        match request().await {
+            Err(Error::Daemon { status: 500.., .. } | Error::Connect { .. } | Error::Http { .. })
+                if begun.elapsed() < UNAVAILABLE_TIMEOUT =>
+            {
+                tokio::time::sleep(POLL_INTERVALS[1]).await;
+            }
+            other => return other,
         }
     }
 }
 
-/// Summarizes the services that a deployment created, updated and removed. `before` holds the services that
-/// existed beforehand.
-pub fn summary(changed: &BTreeSet<String>, before: &[Value], removed: &[String]) -> String {
+/// Waits until the next poll of an operation that started at `begun` is due.
+pub async fn pause(begun: Instant, polled_at: Instant) {
+    let interval = (begun.elapsed() / 10).clamp(POLL_INTERVALS[0], POLL_INTERVALS[1]);
+    tokio::time::sleep(interval.saturating_sub(polled_at.elapsed())).await;
+}
+
+/// Summarizes the services that a deployment created, updated and removed.
+fn summary(changed: &BTreeSet<String>, plan: &DeployResponse) -> String {
     /// Maximum number of services listed by name. A longer list is replaced by a count.
     const MAX_LISTED_SERVICES: usize = 5;
-    let was_there = |name: &&str| before.iter().any(|service| key(service) == *name);
-    let (updated, created): (Vec<&str>, Vec<&str>) = changed.iter().map(String::as_str).partition(was_there);
+    let is_new = |key: &&str| plan.services.get(*key) == Some(&ServiceChange::Create);
+    let (created, updated): (Vec<&str>, Vec<&str>) = changed.iter().map(String::as_str).partition(is_new);
     let told = |(what, names): (&str, Vec<&str>)| match names.len() {
         0 => None,
         1..=MAX_LISTED_SERVICES => Some(format!("{what} {}", names.join(", "))),
         count => Some(format!("{what} {count} services")),
     };
-    let gone = before.iter().filter(|service| removed.iter().any(|name| name == service.text("Spec.Name")));
-    let parts = [("created", created), ("updated", updated), ("removed", gone.map(key).collect())];
+    let parts = [
+        ("created", created),
+        ("updated", updated),
+        ("removed", plan.removed.iter().map(String::as_str).collect()),
+    ];
     let parts: Vec<String> = parts.into_iter().filter_map(told).collect();
     if parts.is_empty() { "nothing has changed".to_owned() } else { parts.join("; ") }
 }

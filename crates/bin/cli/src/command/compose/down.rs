@@ -1,37 +1,30 @@
-//! `gantry down`: removes an application. Volumes are kept unless `--volumes` is given.
+//! `gantry down`: removes an application. The managers do the work, and this command follows it.
 
-use super::containers::{Nodes, warn_of_unreachable};
-use super::deployment::{Deployments, IfRunning};
+use super::containers::Nodes;
+use super::deployment::{Deployments, IfRunning, pause, retry_unavailable};
 use super::json_progress::{Operation, Status};
 use super::report::Report;
-use super::rm::{self, Volumes};
-use super::{Files, grace_period, images, preview, project, provider, resources};
-use crate::client::{Call, Query, image_path, segment};
-use crate::command::fault;
-use crate::command::volume::mv;
+use super::{Files, grace_period, images, preview, project, provider};
+use crate::client::{Call, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use clap::Args;
-use futures_util::{StreamExt, stream};
 use gantry_compose::Project;
-use gantry_compose::application::LABEL_PROJECT;
-use gantry_resources::application::LABEL_STACK;
-use gantry_resources::application::api::DeployRequest;
-use serde_json::Value;
+use gantry_endpoints::applications::{InspectRemoval, RemoveApplication};
+use gantry_resources::application::api::ObjectName;
+use gantry_resources::removal::{
+    KeptObject, RemovalProgress, RemovalRequest, RemovalState, VolumePolicy, WaitingFor,
+};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// Label holding the service ID, present only on task containers.
-pub const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
-/// Polling interval while waiting for containers to be removed.
-const POLL_INTERVAL: Duration = Duration::from_millis(60);
-
-/// Maximum number of nodes queried concurrently for remaining containers.
-const NODE_CONCURRENCY: usize = 16;
+/// After this time, the command says what the removal is waiting for.
+const SLOW_THRESHOLD: Duration = Duration::from_secs(2);
+/// How long after the end of the grace period the command stops waiting.
+const OVERDUE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Arguments of `gantry down`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Arguments {
     /// Remove the application's volumes and their data
     #[arg(short, long)]
@@ -59,135 +52,154 @@ pub struct Arguments {
     services: Vec<String>,
 }
 
-/// Removes services, networks, secrets and configs, including leftovers from an interrupted `down` or `up`.
+impl Arguments {
+    /// Returns the arguments that remove the whole application, with or without its volumes.
+    pub fn all(volumes: bool) -> Self {
+        Self { volumes, ..Self::default() }
+    }
+}
+
+/// Removes the application, or the named services.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.quiet || files.is_quiet();
     let (name, project) = project::named(files, context).await?;
-    if arguments.dry_run {
-        return preview::down(&name, project.as_ref(), &arguments.services, arguments.volumes, context).await;
-    }
-    let mut report = Report::new(is_quiet);
-    let info: Value = context.client.get("/info").await?;
     let if_running = match arguments.services.is_empty() {
         _ if arguments.no_wait_for_others => IfRunning::Fail,
         true => IfRunning::Cancel,
         false => IfRunning::Wait,
     };
-    let deployments = Deployments::new(&name, is_quiet, context);
-    if if_running == IfRunning::Cancel && deployments.is_running().await? {
-        // Check for permission to remove the services before canceling the deployment.
-        let services = project::services(&name, context).await?;
-        let remove_last = services.iter().map(|service| service.text("Spec.Name").to_owned()).collect();
-        deployments.check(&DeployRequest { remove_last, ..DeployRequest::default() }).await?;
-    }
-    let generation = deployments.idle(if_running).await?;
-    let services = match project::services(&name, context).await {
-        // This node has never run an application, or has since left its swarm.
-        Err(Error::Daemon { status: 503, .. }) if info.text("Swarm.LocalNodeState") == "inactive" => {
-            report.say(&name, "not running", true);
-            return if arguments.volumes {
-                let external = project::external_volumes(project.as_ref(), &[]);
-                remove_volumes_of(&name, |volume| !external.contains(volume), &mut report, context).await
-            } else {
-                Ok(())
-            };
-        }
-        other => other?,
+    let external = project.iter().flat_map(|project| project.volumes.values()).filter(|it| it.external);
+    let request = RemovalRequest {
+        services: arguments.services.clone(),
+        volumes: if arguments.volumes { VolumePolicy::All } else { VolumePolicy::Keep },
+        external_volumes: external.map(|volume| volume.name.clone()).collect(),
+        ..RemovalRequest::default()
     };
-    if services.is_empty() {
-        report.say(&name, "not running", true);
+    if arguments.dry_run {
+        let body = RemovalRequest { dry_run: true, ..request };
+        let plan = context.client.call(RemoveApplication { name, body }).await?;
+        let services = plan.services.into_iter().map(ObjectName::Service);
+        services.chain(plan.removed).for_each(|object| preview::print_object(Operation::Remove, &object));
+        plan.kept.iter().for_each(|it| println!("keep   {}: in use by {}", it.object, it.user));
+        return Ok(());
     }
-    let is_meant = |service: &&Value| {
-        arguments.services.is_empty() || arguments.services.iter().any(|key| key == project::key(service))
-    };
-    if arguments.volumes {
-        check_not_moving(&Vec::from_iter(services.iter().filter(is_meant)), context).await?;
-    }
-    for service in services.iter().filter(is_meant) {
-        grace_period::give(service.text("ID"), arguments.timeout, context).await?;
-    }
-    if !arguments.services.is_empty() {
-        return some(&name, project, &arguments, &mut report, context).await;
-    }
-    warn_of_unreachable(&services, context).await?;
-    fault::follow_file(&name, &[], is_quiet, context).await?;
-    for service in &services {
-        context.client.execute(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
-        report.say(project::key(service), "stopping", false);
-        Operation::Remove.report(Status::Working, "Service", project::key(service));
-    }
-    remove_singles(&name, context).await?;
-    let gone = async {
-        if info.int("Swarm.Nodes") > 1 {
-            clear_nodes(&name, context).await;
-        }
-        wait_gone(&name, &[], context).await
-    };
-    // A queued `gantry up` may redeploy now. Stop in that case: the wait would never finish, and the new
-    // deployment needs the secrets.
-    let redeployed = async {
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            deployments.require_generation(generation).await?;
-        }
-    };
-    tokio::select! {
-        gone = gone => gone?,
-        error = redeployed => return error,
-    }
-    for service in &services {
-        report.say(project::key(service), "removed", true);
-        Operation::Remove.report(Status::Done, "Service", project::key(service));
-    }
-    resources::remove_networks(&name, context).await?;
-    deployments.require_generation(generation).await?;
-    resources::forget_data(&name, context).await?;
-    if arguments.volumes {
-        remove_volumes(
-            &name,
-            &project::external_volumes(project.as_ref(), &services),
-            &info,
-            &mut report,
-            context,
-        )
-        .await?;
-    }
-    let Some(project) = &project else { return Ok(()) };
+    remove(&name, request, if_running, arguments.timeout, is_quiet, context).await?;
+    let Some(mut project) = project else { return Ok(()) };
+    project.services.retain(|key, _| arguments.services.is_empty() || arguments.services.contains(key));
     if let Some(which) = &arguments.rmi {
-        remove_images(project, which == "all", &mut report, context).await?;
+        remove_images(&project, which == "all", &mut Report::new(is_quiet), context).await?;
     }
-    provider::remove(project, is_quiet).await
+    if arguments.services.is_empty() { provider::remove(&project, is_quiet).await } else { Ok(()) }
 }
 
-/// Fails if a volume used by one of `services` is being moved to another node. A volume cannot be removed
-/// while it is being moved.
-async fn check_not_moving(services: &[&Value], context: &Context) -> Result<()> {
-    let is_own = |name: &String| services.iter().any(|service| service.text("Spec.Name") == name);
-    // The user may lack permission to list moves. Volumes being moved are protected regardless.
-    let moves = mv::list(context).await.unwrap_or_default();
-    match moves.iter().find(|(_, status)| status.phase.is_active() && status.services.iter().any(is_own)) {
-        Some((name, _)) => Err(Error::invalid(format!(
-            "cannot remove volume {name} because the volume is moving to another node. Wait for the move \
-             to finish, or run `gantry volume move --cancel {name}`"
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Removes the named services only.
-async fn some(
+/// Starts a removal and follows it. `timeout` overrides the services' stop grace period, in seconds.
+pub async fn remove(
     name: &str,
-    project: Option<Project>,
-    arguments: &Arguments,
-    report: &mut Report,
+    request: RemovalRequest,
+    if_running: IfRunning,
+    timeout: Option<i64>,
+    is_quiet: bool,
     context: &Context,
 ) -> Result<()> {
-    let chosen = project::chosen(name, &arguments.services, context).await?;
-    let volumes = if arguments.volumes { Volumes::All } else { Volumes::Keep };
-    rm::remove(name, &chosen, volumes, report, context).await?;
-    let (Some(which), Some(mut project)) = (&arguments.rmi, project) else { return Ok(()) };
-    project.services.retain(|key, _| arguments.services.contains(key));
-    remove_images(&project, which == "all", report, context).await
+    let body = RemovalRequest { replace: if_running == IfRunning::Cancel, ..request };
+    let is_meant = |key: &str| body.services.is_empty() || body.services.iter().any(|it| it == key);
+    grace_period::give(name, is_meant, timeout, context).await?;
+    let submit =
+        async || context.client.call(RemoveApplication { name: name.into(), body: body.clone() }).await;
+    let first = Deployments::new(name, is_quiet, context).when_due(if_running, submit).await?;
+    let mut report = Report::new(is_quiet);
+    if first.services.is_empty() {
+        report.say(name, "not running", true);
+    }
+    for key in &first.services {
+        report.say(key, "stopping", false);
+        Operation::Remove.report(Status::Working, "Service", key);
+    }
+    // A negative timeout waits for the containers without a limit.
+    let grace_period = timeout.map_or(first.grace_period, |it| u64::try_from(it).unwrap_or(u64::MAX));
+    let deadline = Duration::from_secs(grace_period).saturating_add(OVERDUE_TIMEOUT);
+    let last = follow(first.clone(), deadline, &mut report, context).await?;
+    for key in first.services.iter().filter(|_| last.waiting.iter().all(|it| it.tasks.is_empty())) {
+        report.say(key, "removed", true);
+        Operation::Remove.report(Status::Done, "Service", key);
+    }
+    for object in &last.removed {
+        if let ObjectName::Volume(_) = object {
+            report.say(&object.to_string(), "removed", true);
+        }
+        Operation::Remove.report_object(object);
+    }
+    drop(report);
+    for KeptObject { object, user } in first.kept.union(&last.kept) {
+        message!("{object} was not removed because it is in use by {user}");
+    }
+    let waiting = last.waiting.iter().map(|it| format!("node {} {}", it.node, describe(it)));
+    let waiting = Vec::from_iter(waiting).join("; ");
+    match last.state {
+        RemovalState::Finished => Ok(()),
+        // Containers on a node that is down get no traffic, but data that still exists must not be reported
+        // as deleted.
+        RemovalState::Blocked if last.waiting.iter().all(|it| it.volumes.is_empty()) => {
+            message!("WARNING: {waiting}. The removal continues when the node returns");
+            Ok(())
+        }
+        RemovalState::Blocked | RemovalState::Running => Err(Error::Stream(format!(
+            "the removal of {name} has not finished: {waiting}. The managers continue it. To see its \
+             progress, run this command again"
+        ))),
+    }
+}
+
+/// Polls a removal until it has finished, needs a node that is down, or has made no progress for `deadline`.
+async fn follow(
+    mut progress: RemovalProgress,
+    deadline: Duration,
+    report: &mut Report,
+    context: &Context,
+) -> Result<RemovalProgress> {
+    let (begun, mut changed_at, mut shown) = (Instant::now(), Instant::now(), BTreeSet::new());
+    while progress.state == RemovalState::Running && changed_at.elapsed() < deadline {
+        let (polled_at, name) = (Instant::now(), &progress.name);
+        let next = match retry_unavailable(async || {
+            context.client.call(InspectRemoval { name: name.clone() }).await
+        })
+        .await
+        {
+            Err(error) if error.is_not_found() => {
+                return Err(Error::Stream(format!("removal {name} was canceled, or its result has expired")));
+            }
+            next => next?,
+        };
+        if next.waiting != progress.waiting {
+            changed_at = Instant::now();
+        }
+        progress = next;
+        let is_slow = |it: &&WaitingFor| !it.tasks.is_empty() || !it.error.is_empty();
+        for waiting in progress.waiting.iter().filter(is_slow).filter(|_| begun.elapsed() > SLOW_THRESHOLD) {
+            report.say(&format!("node {}", waiting.node), &describe(waiting), false);
+            shown.insert(waiting.node.clone());
+        }
+        for node in shown.extract_if(.., |node| progress.waiting.iter().all(|it| it.node != *node)) {
+            report.say(&format!("node {node}"), "done", true);
+        }
+        if progress.state == RemovalState::Running {
+            pause(begun, polled_at).await;
+        }
+    }
+    Ok(progress)
+}
+
+/// Describes what remains on a node, as in "is down, and still has task shop_web.1".
+fn describe(WaitingFor { is_down, tasks, volumes, error, .. }: &WaitingFor) -> String {
+    let tasks = tasks.iter().map(|task| format!("task {task}"));
+    let left =
+        Vec::from_iter(tasks.chain(volumes.iter().map(|volume| format!("volume {volume}")))).join(", ");
+    match (is_down, error.is_empty()) {
+        (true, _) => format!("is down, and still has {left}"),
+        (false, false) => format!("could not be cleaned up: {error}"),
+        (false, true) if left.is_empty() => "is being cleaned up".to_owned(),
+        (false, true) => format!("still has {left}"),
+    }
 }
 
 /// Removes the services' images from all nodes, skipping images that are still in use.
@@ -208,114 +220,6 @@ async fn remove_images(project: &Project, all: bool, report: &mut Report, contex
                 }
             }
         }
-    }
-    Ok(())
-}
-
-/// Removes the application's one-off containers (`gantry compose run`).
-async fn remove_singles(name: &str, context: &Context) -> Result<()> {
-    let filters =
-        [format!("label={LABEL_PROJECT}={name}"), "label=com.docker.compose.oneoff=True".to_owned()];
-    let query = Query::new().flag("all", true).filters(&filters)?;
-    let singles: Value = context.client.json(Call::get("/containers/json").query(query)).await?;
-    for single in singles.list("") {
-        let call = Call::delete(format!("/containers/{}", segment(single.text("Id"))));
-        match context.client.execute(call.query(Query::new().flag("force", true).flag("v", true))).await {
-            // Already auto-removed.
-            Err(error) if error.is_not_found() => {}
-            removed => removed?,
-        }
-    }
-    Ok(())
-}
-
-/// Removes the application's one-off containers from every ready node, and waits until the containers of its
-/// tasks are gone there. If that fails on a node, prints a warning.
-async fn clear_nodes(name: &str, context: &Context) {
-    let nodes = Nodes::all(context).await.unwrap_or_default();
-    let clear = |node: Context| async move {
-        if let Err(error) = async {
-            remove_singles(name, &node).await?;
-            wait_gone(name, &[], &node).await
-        }
-        .await
-        {
-            message!("WARNING: containers of {name} may still be running: {}", error.sentence());
-        }
-    };
-    stream::iter(nodes).for_each_concurrent(NODE_CONCURRENCY, clear).await;
-}
-
-/// Waits until `node` has removed the containers of the application's tasks, so that those containers no
-/// longer use any volumes. `more` holds additional filters that select which containers to wait for.
-pub async fn wait_gone(name: &str, more: &[String], node: &Context) -> Result<()> {
-    // The containers of `docker stack deploy` and API deployments have no project label, and those that the
-    // previous release created may have no stack label.
-    for label in [LABEL_STACK, LABEL_PROJECT] {
-        let filters = [format!("label={label}={name}"), format!("label={LABEL_SERVICE_ID}")];
-        let filters = [filters.as_slice(), more].concat();
-        loop {
-            let query = Query::new().flag("all", true).filters(&filters)?;
-            let left: Value = node.client.json(Call::get("/containers/json").query(query)).await?;
-            if left.list("").is_empty() {
-                break;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-    Ok(())
-}
-
-/// Removes the application's volumes from all reachable nodes. If a node cannot be cleaned up, continues with
-/// the other nodes and returns an error at the end.
-async fn remove_volumes(
-    name: &str,
-    external: &BTreeSet<&str>,
-    info: &Value,
-    report: &mut Report,
-    context: &Context,
-) -> Result<()> {
-    let is_own = |volume: &str| !external.contains(volume);
-    remove_volumes_of(name, is_own, report, context).await?;
-    if info.int("Swarm.Nodes") < 2 {
-        return Ok(());
-    }
-    let nodes: Value = context.client.get("/nodes").await?;
-    let mut left = Vec::new();
-    for node in nodes.list("").iter().filter(|node| node.text("ID") != info.text("Swarm.NodeID")) {
-        let there = context.on_node(node.text("ID"));
-        let removed = async {
-            wait_gone(name, &[], &there).await?;
-            remove_volumes_of(name, is_own, report, &there).await
-        };
-        if let Err(error) = removed.await {
-            left.push(format!("node {}: {}", node.text("Description.Hostname"), error.sentence()));
-        }
-    }
-    if left.is_empty() {
-        return Ok(());
-    }
-    Err(Error::invalid(format!("failed to remove the volumes of {name}: {}", left.join("; "))))
-}
-
-/// Removes the application's volumes from one node. Only volumes whose name satisfies `is_meant` are removed.
-pub async fn remove_volumes_of(
-    name: &str,
-    is_meant: impl Fn(&str) -> bool,
-    report: &mut Report,
-    node: &Context,
-) -> Result<()> {
-    let query = Query::new().filters(&[format!("label={LABEL_PROJECT}={name}")])?;
-    let volumes: Value = node.client.json(Call::get("/volumes").query(query)).await?;
-    // A cluster volume outlives applications, whatever its labels are.
-    let local = volumes.list("Volumes").iter().filter(|volume| volume.get("ClusterVolume").is_none());
-    for name in local.map(|volume| volume.text("Name")).filter(|name| is_meant(name)) {
-        // Force removal, because a release may still reference a removed service's volume.
-        let call =
-            Call::delete(format!("/volumes/{}", segment(name))).query(Query::new().flag("force", true));
-        node.client.execute(call).await?;
-        report.say(&format!("volume {name}"), "removed", true);
-        Operation::Remove.report_completed("Volume", name);
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ use gantry_endpoints::images::{ListDistributedImages, PullServiceImage};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
+use gantry_model::service::ServiceSpec;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
@@ -40,6 +41,8 @@ pub struct ImageOptions {
     pub quiet_build: bool,
     /// Whether each image must have its tag on this node, so that a deployed image is no substitute.
     pub needs_tags: bool,
+    /// Whether a service keeps its deployed image, even if the tag on this node has moved on.
+    pub keeps_deployed: bool,
 }
 
 impl ImageOptions {
@@ -84,6 +87,11 @@ pub async fn find(
 ) -> Result<BTreeMap<String, Image>> {
     let mut images = BTreeMap::new();
     let mut ready: BTreeMap<String, Value> = BTreeMap::new();
+    let names = BTreeSet::from_iter(project.images().filter(|name| !name.is_empty()));
+    let inspected =
+        context.client.all(names.iter().map(|name| inspect_image(name, context)).collect()).await?;
+    let mut present: BTreeMap<_, _> =
+        names.iter().zip(inspected).filter_map(|(name, it)| Some((name, it?))).collect();
     for key in order(project) {
         let Some(service) = project.services.get(&key) else { continue };
         if service.provider.is_some() {
@@ -95,13 +103,18 @@ pub async fn find(
                 "services.{key}: neither an image nor a build section is specified"
             )));
         }
-        let found = match ready.get(&name) {
-            Some(found) => found.clone(),
-            None => one(project, &key, service, &name, options, context).await?,
-        };
+        let current =
+            present.get(&name).filter(|it| !options.keeps_deployed && is_current(service, it, options));
+        if let Some(found) = ready.get(&name).or(current) {
+            images.insert(key, image(&name, found));
+            continue;
+        }
+        let found = one(project, &key, service, &name, options, context).await?;
+        // A build or pull may have moved other tags.
+        present.clear();
         images.insert(key, image(&name, &found));
         // Services with the same image name may run different images, and each keeps its own.
-        if is_here(&name, context).await {
+        if !options.keeps_deployed && is_here(&name, context).await {
             ready.insert(name, found);
         }
     }
@@ -174,11 +187,12 @@ fn has_credentials_for_mount(project: &Project, name: &str) -> bool {
 pub async fn present(
     project: &Project,
     facts: &mut Facts,
+    keeps_deployed: bool,
     context: &Context,
 ) -> Result<BTreeMap<String, Operation>> {
     let mut missing = BTreeMap::new();
     for (name, key) in mounted(project) {
-        match inspect_existing(project, key, name, context).await? {
+        match inspect_existing(project, key, name, keeps_deployed, context).await? {
             Some(found) => {
                 drop(facts.mounted.insert(name.clone(), to_mount(project, name, &found, context)?))
             }
@@ -187,7 +201,7 @@ pub async fn present(
     }
     for (key, service) in project.services.iter().filter(|(_, service)| service.provider.is_none()) {
         let name = name(project, key);
-        match inspect_existing(project, key, &name, context).await? {
+        match inspect_existing(project, key, &name, keeps_deployed, context).await? {
             Some(found) => drop(facts.images.insert(key.clone(), image(&name, &found))),
             None if service.build.is_some() => drop(missing.insert(name, Operation::Build)),
             None => drop(missing.insert(name, Operation::Pull)),
@@ -237,6 +251,19 @@ pub async fn is_here(name: &str, context: &Context) -> bool {
     matches!(inspect_image(name, context).await, Ok(Some(_)))
 }
 
+/// Returns whether an image that this node has needs no build or pull.
+fn is_current(service: &Service, found: &Value, options: &ImageOptions) -> bool {
+    let policy = options.pull.clone().or_else(|| service.when_pulled());
+    match policy {
+        _ if service.build.is_some() && !options.no_build => {
+            !options.build && policy != Some(PullPolicy::Build)
+        }
+        Some(PullPolicy::Always) => false,
+        Some(PullPolicy::Refresh { age, .. }) => !is_older(found, age),
+        _ => true,
+    }
+}
+
 async fn one(
     project: &Project,
     key: &str,
@@ -247,11 +274,16 @@ async fn one(
 ) -> Result<Value> {
     let here = inspect_image(name, context).await?;
     let policy = options.pull.clone().or_else(|| service.when_pulled());
+    let is_missing = here.is_none();
+    if let Some(found) = here.filter(|found| is_current(service, found, options)) {
+        let deployed = match options.keeps_deployed {
+            true => reuse(project, key, name, &service.platform, options, context).await?,
+            false => None,
+        };
+        return Ok(deployed.unwrap_or(found));
+    }
     if service.build.is_some() && !options.no_build {
         let wanted = options.build || policy == Some(PullPolicy::Build);
-        if let Some(found) = here.filter(|_| !wanted) {
-            return Ok(found);
-        }
         if !wanted && let Some(found) = reuse(project, key, name, &service.platform, options, context).await?
         {
             return Ok(found);
@@ -268,19 +300,9 @@ async fn one(
         }
         build(project, key, options.hides_builds(), &[], context).await?;
     } else {
-        let is_due = match (&policy, &here) {
-            (Some(PullPolicy::Never), _) => false,
-            (Some(PullPolicy::Always), _) | (_, None) => true,
-            (Some(PullPolicy::Refresh { age, .. }), Some(found)) => is_older(found, *age),
-            _ => false,
-        };
-        let is_missing = here.is_none();
-        if let Some(found) = here.filter(|_| !is_due) {
-            return Ok(found);
-        }
         let place = project.locations.prefix(&format!("services.{key}.image"));
         let place = format!("{place}services.{key}");
-        if !is_due {
+        if policy == Some(PullPolicy::Never) {
             let reason = "is not present on this node and cannot be pulled because pull_policy is never";
             return Err(Error::invalid(format!("{place}: image {name} {reason}")));
         }
@@ -307,9 +329,16 @@ struct Deployed {
 }
 
 /// Returns the image that the service `key` runs under `name`, if that may have been built or pulled on
-/// another manager. Building or pulling it again would replace the containers.
-async fn deployed(project: &Project, key: &str, name: &str, context: &Context) -> Result<Option<Deployed>> {
-    if context.client.get::<Value>("/info").await?.int("Swarm.Managers") < 2 {
+/// another manager, or if it `is_preferred` to this node's. Building or pulling it again would replace the
+/// containers.
+async fn deployed(
+    project: &Project,
+    key: &str,
+    name: &str,
+    is_preferred: bool,
+    context: &Context,
+) -> Result<Option<Deployed>> {
+    if !is_preferred && context.client.get::<Value>("/info").await?.int("Swarm.Managers") < 2 {
         return Ok(None);
     }
     // A mounted image may be the main image of another service. Anyone can give a service the application's
@@ -317,7 +346,7 @@ async fn deployed(project: &Project, key: &str, name: &str, context: &Context) -
     let is_wanted = |other: &str| other == key || !is_pinned_as(&self::name(project, key), name);
     let keys = project.services.keys().filter(|other| is_wanted(other));
     let names: BTreeSet<String> = keys.map(|key| service_name(&project.name, key)).collect();
-    let services = project::services(&project.name, context).await?;
+    let services = project::chosen(&project.name, &[], context).await?;
     let mut services = services.iter().filter(|service| names.contains(service.text("Spec.Name")));
     Ok(services.find_map(|service| {
         let container = service.at("Spec.TaskTemplate.ContainerSpec");
@@ -340,7 +369,11 @@ async fn reuse(
     options: &ImageOptions,
     context: &Context,
 ) -> Result<Option<Value>> {
-    let found = if options.needs_tags { None } else { deployed(project, key, name, context).await? };
+    let found = if options.needs_tags {
+        None
+    } else {
+        deployed(project, key, name, options.keeps_deployed, context).await?
+    };
     let Some(Deployed { service_id: id, pinned, is_id }) = found else { return Ok(None) };
     if is_id {
         if let Err(error) = context.client.call(PullServiceImage { id }).await {
@@ -357,12 +390,18 @@ async fn inspect_existing(
     project: &Project,
     key: &str,
     name: &str,
+    keeps_deployed: bool,
     context: &Context,
 ) -> Result<Option<Value>> {
-    if let Some(found) = inspect_image(name, context).await? {
+    let here = inspect_image(name, context).await?;
+    if here.is_some() && !keeps_deployed {
+        return Ok(here);
+    }
+    let found = deployed(project, key, name, keeps_deployed, context).await?;
+    let Some(Deployed { pinned, .. }) = found else { return Ok(here) };
+    if let Some(found) = inspect_image(&pinned, context).await? {
         return Ok(Some(found));
     }
-    let Some(Deployed { pinned, .. }) = deployed(project, key, name, context).await? else { return Ok(None) };
     let images =
         context.client.call(ListDistributedImages { application: Some(project.name.clone()) }).await?;
     let digest = pinned.rsplit('@').next().unwrap_or_default();
@@ -371,7 +410,7 @@ async fn inspect_existing(
             return Ok(Some(found));
         }
     }
-    Ok(None)
+    Ok(here)
 }
 
 /// Returns whether `pinned` is `name`, apart from a digest that `up` has added.
@@ -419,6 +458,32 @@ pub async fn pull(
     }
     progress::follow(documents, if quiet { ProgressOutput::Nothing } else { ProgressOutput::Stderr }, |_| {})
         .await
+}
+
+/// Returns whether a service's image is resolved from a tag in a registry, which may move.
+pub fn is_tracked(service: &Service, image: &Image) -> bool {
+    service.build.is_none()
+        && service.when_pulled() != Some(PullPolicy::Never)
+        && !service.image.contains('@')
+        && image.reference.contains('@')
+}
+
+/// Pulls the tag of a deployed service's image, and returns the digest that it has now.
+pub async fn latest_digest(spec: &ServiceSpec, context: &Context) -> Result<String> {
+    let pinned = spec.task_template.container_spec.as_ref().map_or("", |container| &container.image);
+    let tag = pinned.split_once('@').map_or(pinned, |(tag, _)| tag);
+    let platform = match spec.task_template.placement.platforms.as_slice() {
+        [only] => format!("{}/{}", only.os, only.architecture),
+        _ => String::new(),
+    };
+    let pulled = pull(&Project::default(), tag, &platform, false, context).await;
+    pulled.map_err(|error| error.about(&format!("failed to pull {tag}")))?;
+    let resolved =
+        inspect_image(tag, context).await?.map(|found| image(tag, &found).reference).unwrap_or_default();
+    let digest = resolved.split_once('@').map(|(_, digest)| digest.to_owned());
+    digest.ok_or_else(|| {
+        Error::Stream(format!("image {tag} was removed or replaced right after it was pulled"))
+    })
 }
 
 fn is_older(found: &Value, age: Duration) -> bool {

@@ -7,7 +7,7 @@ use crate::client::frames::Documents;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::progress::error_of;
-use gantry_resources::application::api::{DeployResponse, ServiceChange};
+use gantry_resources::application::api::{DeployResponse, ObjectName, ServiceChange};
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -97,8 +97,18 @@ impl Operation {
         self.report(Status::Done, kind, name);
     }
 
+    /// Prints both events for a network or volume. Docker Compose has none for secrets and configs.
+    pub fn report_object(self, object: &ObjectName) {
+        match object {
+            ObjectName::Network(name) => self.report_completed("Network", name),
+            ObjectName::Volume(name) => self.report_completed("Volume", name),
+            _ => {}
+        }
+    }
+
     /// Prints an event for each service that a deployment changes. `self` applies to existing services.
     pub fn report_services(self, status: Status, plan: &DeployResponse) {
+        plan.removed.iter().for_each(|key| Self::Remove.report(status, "Service", key));
         for (key, change) in &plan.services {
             match change {
                 ServiceChange::Keep => {}

@@ -45,38 +45,17 @@ fn dependency_label(service: &Service) -> String {
 /// Returns the dependencies of a service in a Compose file.
 pub fn dependencies(service: &Service) -> Dependencies {
     let dependency = |on: &model::Dependency| Dependency {
-        condition: condition(on.condition.as_str()),
+        condition: Condition::from_compose(on.condition.as_str()),
         optional: on.required == Requirement::Optional,
         restart: on.restart,
     };
     service.depends_on.iter().map(|(name, on)| (name.clone(), dependency(on))).collect()
 }
 
-/// Reads a deployed service's dependencies from its labels. The labels do not record whether a dependency is
-/// optional, so every dependency is treated as required.
-pub fn stored_dependencies(spec: &ServiceSpec) -> Dependencies {
-    let dependency = |entry: &str| {
-        let mut parts = entry.split(':');
-        let (name, condition) = (parts.next()?, condition(parts.next()?));
-        Some((
-            name.to_owned(),
-            Dependency { condition, optional: false, restart: parts.next() == Some("true") },
-        ))
-    };
-    spec.labels.get(LABEL_NEEDS).iter().flat_map(|label| label.split(',')).filter_map(dependency).collect()
-}
-
-fn condition(text: &str) -> Condition {
-    match text {
-        "service_healthy" => Condition::Healthy,
-        "service_completed_successfully" => Condition::Completed,
-        _ => Condition::Started,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gantry_resources::application::stored_dependencies;
 
     #[test]
     fn dependencies_are_read_back_from_the_label() {

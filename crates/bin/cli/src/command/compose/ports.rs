@@ -4,7 +4,7 @@ use super::project::{self, key};
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
-use gantry_endpoints::applications::ListRoutes;
+use gantry_endpoints::applications::{IngressRoute, ListRoutes};
 use gantry_model::service::{PortConfig, PublishMode};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -31,23 +31,40 @@ fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
-/// Prints the URLs of an application's routes, and then the published addresses of its services.
-pub async fn report_addresses(name: &str, context: &Context) -> Result<()> {
-    let routes = context.client.call(ListRoutes {});
-    let (services, host, routes) = tokio::try_join!(project::services(name, context), host(context), routes)?;
-    for service in &services {
-        let own = routes.iter().filter(|route| route.service == service.text("Spec.Name"));
-        let urls: BTreeSet<&str> = own.flat_map(|route| &route.urls).map(String::as_str).collect();
-        if !urls.is_empty() {
-            message!("{} is available at {}", key(service), Vec::from_iter(urls).join(", "));
+/// An application's services, and where users reach them.
+#[derive(Default)]
+pub struct Addresses {
+    /// The deployed services.
+    pub services: Vec<Value>,
+    host: String,
+    routes: Vec<IngressRoute>,
+}
+
+impl Addresses {
+    /// Fetches the services and routes.
+    pub async fn read(name: &str, context: &Context) -> Result<Self> {
+        let routes = context.client.call(ListRoutes {});
+        let (services, host, routes) =
+            tokio::try_join!(project::services(name, context), host(context), routes)?;
+        Ok(Self { services, host, routes })
+    }
+
+    /// Prints the URLs of the routes, and then the published addresses.
+    pub fn print(&self) {
+        for service in &self.services {
+            let own = self.routes.iter().filter(|route| route.service == service.text("Spec.Name"));
+            let urls: BTreeSet<&str> = own.flat_map(|route| &route.urls).map(String::as_str).collect();
+            if !urls.is_empty() {
+                message!("{} is available at {}", key(service), Vec::from_iter(urls).join(", "));
+            }
+        }
+        for service in &self.services {
+            let ports: Vec<_> = read_all(service.list("Endpoint.Ports")).collect();
+            if let Some(text) = addresses(&ports, &self.host) {
+                message!("{} is available at {text}", key(service));
+            }
         }
     }
-    for service in &services {
-        if let Some(text) = addresses(&read_all(service.list("Endpoint.Ports")).collect::<Vec<_>>(), &host) {
-            message!("{} is available at {text}", key(service));
-        }
-    }
-    Ok(())
 }
 
 /// Summarizes the addresses of published ports, or returns `None` if there are none.

@@ -1,16 +1,7 @@
 //! `--dry-run` output of the Compose commands.
 
-use super::containers::Nodes;
 use super::json_progress::{Operation, Status};
-use super::project::{self, key};
-use crate::client::{Call, Query};
-use crate::context::Context;
-use crate::error::Result;
-use crate::json::JsonPath;
-use gantry_compose::application::{Application, LABEL_PROJECT};
-use gantry_resources::application::api::{DeployResponse, ServiceChange};
-use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use gantry_resources::application::api::{DeployResponse, ObjectName, ServiceChange};
 
 /// Prints one planned operation, such as `remove network shop_default`, and its JSON progress event.
 pub fn print(operation: Operation, kind: &str, name: &str) {
@@ -19,16 +10,23 @@ pub fn print(operation: Operation, kind: &str, name: &str) {
     operation.report(Status::Planned, kind, name);
 }
 
-/// Prints the planned change for each service.
-///
-/// `existing` holds the deployed services, and `removed` holds the names of the services to remove.
+/// Like [`print`], for an object that the managers have named.
+pub fn print_object(operation: Operation, object: &ObjectName) {
+    match object {
+        ObjectName::Service(key) => print(operation, "Service", key),
+        ObjectName::Network(name) => print(operation, "Network", name),
+        ObjectName::Volume(name) => print(operation, "Volume", name),
+        ObjectName::Secret(_) | ObjectName::Config(_) => {
+            println!("{:<6} {object}", format!("{operation:?}").to_lowercase());
+        }
+    }
+}
+
+/// Prints the warnings of a deployment, the objects that it creates, and the change to each service.
 /// `has_new_image` reports whether a service's image still needs to be built or pulled.
-pub fn print_services(
-    plan: &DeployResponse,
-    existing: &[Value],
-    removed: &[String],
-    has_new_image: impl Fn(&str) -> bool,
-) {
+pub fn print_plan(plan: &DeployResponse, has_new_image: impl Fn(&str) -> bool) {
+    plan.warnings.iter().for_each(|warning| message!("WARNING: {warning}"));
+    plan.created.iter().for_each(|object| println!("create {object}"));
     for (key, change) in &plan.services {
         match change {
             ServiceChange::Create => println!("create service {key}"),
@@ -50,62 +48,5 @@ pub fn print_services(
             }
         }
     }
-    for service in existing.iter().filter(|service| !plan.services.contains_key(key(service))) {
-        let is_removed = removed.iter().any(|name| name == service.text("Spec.Name"));
-        println!("{} service {}", if is_removed { "remove" } else { "keep  " }, key(service));
-    }
-}
-
-/// Prints the resources that `down` would remove.
-pub async fn down(
-    name: &str,
-    project: Option<&gantry_compose::Project>,
-    services: &[String],
-    with_volumes: bool,
-    context: &Context,
-) -> Result<()> {
-    // Listing fails on a node that is not in a cluster, which has no services.
-    let known = project::services(name, context).await.unwrap_or_default();
-    let is_meant = |key: &str| services.is_empty() || services.iter().any(|wanted| wanted == key);
-    for service in known.iter().map(key).filter(|key| is_meant(key)) {
-        print(Operation::Remove, "Service", service);
-    }
-    if !services.is_empty() {
-        return Ok(());
-    }
-    let networks: Value =
-        context.client.json(Call::get("/networks").query(project::of_application(name)?)).await?;
-    for network in networks.list("") {
-        print(Operation::Remove, "Network", network.text("Name"));
-    }
-    if with_volumes {
-        let external = project::external_volumes(project, &known);
-        let query = Query::new().filters(&[format!("label={LABEL_PROJECT}={name}")])?;
-        for node in Nodes::all(context).await? {
-            let volumes: Value = node.client.json(Call::get("/volumes").query(query.clone())).await?;
-            volumes
-                .list("Volumes")
-                .iter()
-                .filter(|volume| !external.contains(volume.text("Name")))
-                .for_each(|volume| print(Operation::Remove, "Volume", volume.text("Name")));
-        }
-    }
-    Ok(())
-}
-
-/// Prints the networks, secrets and configs that do not exist yet.
-pub async fn report_new_resources(wanted: &Application, context: &Context) {
-    let networks = wanted.networks.iter().map(|network| ("networks", &network.name));
-    let secrets = wanted.secrets.iter().map(|data| ("secrets", &data.name));
-    let configs = wanted.configs.iter().map(|data| ("configs", &data.name));
-    let mut there: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-    for (kind, path) in [("networks", "Name"), ("secrets", "Spec.Name"), ("configs", "Spec.Name")] {
-        let all: Value = context.client.get(format!("/{kind}")).await.unwrap_or_default();
-        there.insert(kind, all.list("").iter().map(|one| one.text(path).to_owned()).collect());
-    }
-    for (kind, name) in networks.chain(secrets).chain(configs) {
-        if !there.get(kind).is_some_and(|names| names.contains(name)) {
-            println!("create {} {name}", kind.trim_end_matches('s'));
-        }
-    }
+    plan.removed.iter().for_each(|key| println!("remove service {key}"));
 }

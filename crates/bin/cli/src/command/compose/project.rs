@@ -5,7 +5,7 @@ use crate::client::{Call, Query, frames};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
-use gantry_compose::application::{Facts, HostFile, LABEL_PROJECT, LABEL_STACK, filter_files};
+use gantry_compose::application::{Facts, HostFile, LABEL_STACK, filter_files};
 use gantry_compose::model::{FileMount, MountKind, Secret, Service, Unprinted};
 use gantry_compose::{Cause, Project, load};
 use gantry_model::node::{Node, NodeRole};
@@ -118,9 +118,13 @@ pub fn add_credentials(project: &mut Project, context: &Context) -> Result<()> {
     Ok(())
 }
 
+/// Returns the daemon's `/info`, and negotiates the API version in the same round trip.
+pub async fn info(context: &Context) -> Result<Value> {
+    Ok(tokio::try_join!(context.client.json(Call::get("/info").unversioned()), context.client.version())?.0)
+}
+
 /// Collects the host and cluster information needed to convert the project, except for images.
-pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
-    let info: Value = context.client.get("/info").await?;
+pub async fn facts(project: &Project, info: &Value, context: &Context) -> Result<Facts> {
     let has_other_nodes = info.int("Swarm.Nodes") > 1;
     let node_networks = if project.networks.values().any(|network| network.external) {
         let known: Value = context.client.get("/networks").await?;
@@ -129,13 +133,13 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
     } else {
         BTreeSet::new()
     };
-    let (devices, resource_kinds) = offers(&info, has_other_nodes, context).await?;
+    let (devices, resource_kinds) = offers(info, has_other_nodes, context).await?;
     let is_local = context.client.is_local();
     let missing = if is_local { missing(project) } else { BTreeSet::new() };
     let has_constraints = project.services.values().any(|service| {
         service.deploy.as_ref().is_some_and(|deploy| !deploy.placement.constraints.is_empty())
     });
-    let only_node = if has_constraints && !has_other_nodes { only_node(&info, context).await? } else { None };
+    let only_node = if has_constraints && !has_other_nodes { only_node(info, context).await? } else { None };
     Ok(Facts {
         only_node,
         resource_kinds,
@@ -200,23 +204,14 @@ fn texts<'a>(values: impl Iterator<Item = &'a Value>) -> Vec<String> {
     values.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Rejects writable bind mounts whose source is in a temporary directory, because data written there would be
-/// lost.
-///
-/// If `GANTRY_TEMPORARY_PROJECT` is set, as it is by the dashboard, the project directory counts as
-/// temporary. Otherwise, the download directory for remote projects counts as temporary, because each
-/// download replaces the previous copy of a project.
-pub fn check_data_is_durable(project: &Project) -> Result<()> {
-    let sources = crate::command::deploy::sources();
-    let temporary = match std::env::var_os("GANTRY_TEMPORARY_PROJECT") {
-        Some(_) => std::path::PathBuf::from(&project.dir),
-        None => std::fs::canonicalize(&sources).unwrap_or(sources),
-    };
+/// Rejects writable bind mounts whose source is in a `temporary` directory, because data written there would
+/// be lost.
+pub fn check_data_is_durable(project: &Project, temporary: &std::path::Path) -> Result<()> {
     for (key, service) in &project.services {
         let is_lost = |mount: &gantry_compose::model::Mount| {
             mount.kind == MountKind::Bind
                 && !mount.read_only
-                && std::path::Path::new(&mount.source).starts_with(&temporary)
+                && std::path::Path::new(&mount.source).starts_with(temporary)
         };
         if let Some((index, mount)) = service.volumes.iter().enumerate().find(|(_, mount)| is_lost(mount)) {
             let key = format!("services.{key}.volumes[{index}]");
@@ -294,17 +289,6 @@ pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<
     }
     services.retain(|service| wanted.is_empty() || wanted.iter().any(|name| name == key(service)));
     Ok(services)
-}
-
-/// Returns the volumes that are declared as external, either in the Compose files or in the deployed
-/// services. An external volume is never removed, even if the application created the volume and the volume
-/// still has the application's label.
-pub fn external_volumes<'a>(project: Option<&'a Project>, services: &'a [Value]) -> BTreeSet<&'a str> {
-    let declared =
-        project.into_iter().flat_map(|project| project.volumes.values()).filter(|volume| volume.external);
-    let mounts = services.iter().flat_map(|service| service.list("Spec.TaskTemplate.ContainerSpec.Mounts"));
-    let mounted = mounts.filter(|mount| mount.at("VolumeOptions.Labels").get(LABEL_PROJECT).is_none());
-    declared.map(|volume| volume.name.as_str()).chain(mounted.map(|mount| mount.text("Source"))).collect()
 }
 
 /// For each job in `services`, prints a hint to use `gantry job` instead. A job has no long-running container

@@ -1,8 +1,7 @@
-//! `gantry releases` and `gantry rollback`.
+//! `gantry releases`, `gantry rollback`, and the redeployment of a release with newer images.
 
-use super::deployment::{Deployments, IfRunning, summary};
-use super::labels::stored_dependencies;
-use super::{Files, ports, preview, project};
+use super::deployment::{Deployments, IfRunning};
+use super::{Files, images, preview, project};
 use crate::command::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -10,11 +9,12 @@ use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
-use gantry_endpoints::resources::RemoveResource;
+use gantry_endpoints::applications::{RedeployApplication, RollBackApplication};
+use gantry_model::pull_auth::PullAuth;
 use gantry_model::service::ServiceSpec;
-use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
-use gantry_resources::application::{Component, LABEL_HASH, LABEL_STACK};
-use gantry_resources::release::{MAX_SOURCE_LEN, Release, ReleaseState, ReleaseStatus};
+use gantry_resources::application::api::{RedeployRequest, RollbackRequest};
+use gantry_resources::application::{LABEL_HASH, LABEL_STACK};
+use gantry_resources::release::{Release, ReleaseState, ReleaseStatus};
 use gantry_resources::{Metadata, RawResource, Resource, from_value};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -27,6 +27,8 @@ pub struct Origin {
     pub text: String,
     /// Whether the Compose file was generated because the source had none.
     pub has_made_file: bool,
+    /// The generated passwords to print when they are new: each secret's name, and what to call it.
+    pub shown_passwords: BTreeMap<String, String>,
 }
 
 /// A release with its metadata and status.
@@ -40,11 +42,6 @@ pub struct StoredRelease {
 impl StoredRelease {
     fn has_succeeded(&self) -> bool {
         self.status.state == ReleaseState::Succeeded
-    }
-
-    /// Returns the request that removes this release.
-    pub fn removal(&self) -> RemoveResource {
-        RemoveResource { kind: Release::KIND.into(), name: self.metadata.name.clone() }
     }
 
     /// Returns the release's services that have been removed, or that serve the version of another
@@ -145,7 +142,7 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
 }
 
 /// Arguments of `gantry rollback`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct RollbackArgs {
     /// Only print errors
     #[arg(short, long)]
@@ -159,145 +156,67 @@ pub struct RollbackArgs {
     number: Option<u64>,
 }
 
-/// Returns whether `release` succeeded, the deployed services still match it, and no update has been
-/// attempted since that release.
-async fn is_intact(
-    release: &StoredRelease,
-    services: &[Value],
-    deployments: &Deployments<'_>,
-) -> Result<bool> {
-    let was_rolled_back = |service: &Value| {
-        let ended = service.text("UpdateStatus.CompletedAt").parse::<Timestamp>().ok();
-        service.text("UpdateStatus.State").starts_with("rollback")
-            && ended > release.metadata.created_at.map(|time| time.timestamp())
-    };
-    if !release.has_succeeded()
-        || services.len() != release.spec.services.len()
-        || services.iter().any(was_rolled_back)
-    {
-        return Ok(false);
+impl RollbackArgs {
+    /// Returns the arguments that restore this release.
+    pub fn to(number: u64) -> Self {
+        Self { number: Some(number), ..Self::default() }
     }
-    // Only a manager can resolve the networks of both specs: the user may not be allowed to list them.
-    let plan = deployments.check(&request(&release.spec, services)).await?;
-    Ok(plan.services.values().all(|change| matches!(change, ServiceChange::Keep | ServiceChange::Restart)))
 }
 
-/// Selects the release to roll back to. If `number` is given, selects that release. Otherwise, selects the
-/// latest successful release that is not already deployed. `is_current` is `true` if the latest successful
-/// release is the deployed release.
-fn choose<'r>(
-    name: &str,
-    number: Option<u64>,
-    releases: &'r [StoredRelease],
-    is_current: bool,
-) -> Result<&'r Release> {
-    let chosen = match number {
-        Some(number) => releases.iter().find(|release| release.spec.number == number),
-        None => releases.iter().rev().filter(|release| release.has_succeeded()).nth(usize::from(is_current)),
-    };
-    chosen.map(|release| &release.spec).ok_or_else(|| {
-        let numbers: Vec<String> = releases.iter().map(|release| release.spec.number.to_string()).collect();
-        let known = if numbers.is_empty() { "none".to_owned() } else { numbers.join(", ") };
-        let wanted =
-            number.map_or("earlier successful release".to_owned(), |number| format!("release {number}"));
-        Error::Stream(format!("application {name} has no {wanted} (releases: {known})"))
-    })
+async fn find(name: &str, number: u64, context: &Context) -> Result<Release> {
+    let found = all(name, context).await?.into_iter().find(|release| release.spec.number == number);
+    found
+        .map(|it| it.spec)
+        .ok_or_else(|| Error::invalid(format!("application {name} has no release {number}")))
 }
 
-/// Removes the `release N: ` prefixes that rollbacks have added to a source.
-fn original_source(mut source: &str) -> &str {
-    while let Some((number, rest)) = source.strip_prefix("release ").and_then(|rest| rest.split_once(": "))
-        && number.parse::<u64>().is_ok()
-    {
-        source = rest;
-    }
-    source
-}
-
-/// Builds the request that redeploys a release.
-///
-/// Services that are not part of the release are normally removed at the end of the deployment. A service
-/// that publishes a port needed by the release is removed at the start instead.
-fn request(release: &Release, services: &[Value]) -> DeployRequest {
-    let ports = release.services.values().flat_map(ServiceSpec::ports);
-    let ports: BTreeSet<i64> =
-        ports.map(|port| i64::from(port.published_port)).filter(|port| *port > 0).collect();
-    let mut source = format!("release {}: {}", release.number, original_source(&release.source));
-    source.truncate(source.floor_char_boundary(MAX_SOURCE_LEN));
-    let mut request = DeployRequest {
-        prune: true,
-        rollback_to: Some(release.number),
-        release_source: Some(source),
-        ..DeployRequest::default()
-    };
-    for service in services.iter().filter(|service| !release.services.contains_key(project::key(service))) {
-        let has_port =
-            service.list("Endpoint.Ports").iter().any(|port| ports.contains(&port.int("PublishedPort")));
-        let list = if has_port { &mut request.remove_first } else { &mut request.remove_last };
-        list.push(service.text("Spec.Name").to_owned());
-    }
+/// Returns the user's registry credentials for each service of a release.
+fn credentials(release: &Release, deployments: &Deployments<'_>) -> Result<BTreeMap<String, PullAuth>> {
+    let mut all = BTreeMap::new();
     for (key, spec) in &release.services {
-        let depends_on = release.dependencies.get(key).cloned().unwrap_or_else(|| stored_dependencies(spec));
-        request.services.insert(key.clone(), Component { depends_on, ..spec.clone().into() });
+        let Some(container) = &spec.task_template.container_spec else { continue };
+        all.extend(deployments.credentials(&container.image)?.map(|it| (key.clone(), it)));
     }
-    request
-}
-
-/// Warns when a rollback restores an older secret, which may contain a revoked password.
-fn warn_about_secrets(plan: &DeployResponse) {
-    for (service, change) in &plan.services {
-        let ServiceChange::Update(fields) = change else { continue };
-        for secret in fields
-            .iter()
-            .filter(|field| field.new.is_some())
-            .filter_map(|field| field.key.strip_prefix("secrets."))
-        {
-            message!("WARNING: service {service} will use an earlier version of the secret {secret}");
-        }
-    }
+    Ok(all)
 }
 
 /// Redeploys an earlier release as a new release, canceling any deployment in progress.
 pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     let deployments = Deployments::new(&name, arguments.quiet, context);
-    let (submitted, changed, chosen, services, removed) = loop {
-        // Validate first, so that a rejected rollback does not cancel the running deployment.
-        let (seen, releases) = (deployments.generation().await?, all(&name, context).await?);
-        let services = project::services(&name, context).await?;
-        let is_current = match (arguments.number, releases.last()) {
-            (None, Some(last)) => is_intact(last, &services, &deployments).await?,
-            _ => false,
-        };
-        let chosen = choose(&name, arguments.number, &releases, is_current)?;
-        let mut request = request(chosen, &services);
-        let plan = deployments.check(&request).await?;
-        let removed = [request.remove_first.as_slice(), &request.remove_last].concat();
-        warn_about_secrets(&plan);
-        if arguments.dry_run {
-            println!("roll back to release {}", chosen.number);
-            preview::print_services(&plan, &services, &removed, |_| false);
-            return Ok(());
-        }
-        deployments.idle(IfRunning::Cancel).await?;
-        request.generation = seen;
-        if let Some(submitted) = deployments.submit(request).await? {
-            if !arguments.quiet {
-                message!("rolling back {name} to release {}", chosen.number);
-            }
-            let changed = deployments.follow(&submitted).await?;
-            break (submitted, changed, chosen.number, services, removed);
-        }
-    };
-    if arguments.quiet {
+    let send = async |body| context.client.call(RollBackApplication { name: name.clone(), body }).await;
+    // The managers choose the release, and its images determine which credentials to send.
+    let plan =
+        send(RollbackRequest { release: arguments.number, dry_run: true, ..Default::default() }).await?;
+    let number = plan.restored_release.unwrap_or_default();
+    if arguments.dry_run {
+        println!("roll back to release {number}");
+        preview::print_plan(&plan, |_| false);
         return Ok(());
     }
-    let number = submitted.release.unwrap_or(chosen);
-    let again = if number == chosen { String::new() } else { format!(" (same as release {chosen})") };
-    deployments
-        .report(&format!(" as release {number}{again}: {}", summary(&changed, &services, &removed)))
-        .await?;
-    ports::report_addresses(&name, context).await
+    let registry_auth = credentials(&find(&name, number, context).await?, &deployments)?;
+    let request = RollbackRequest { release: Some(number), registry_auth, dry_run: false };
+    let submitted = deployments.when_due(IfRunning::Cancel, async || send(request.clone()).await).await?;
+    if !arguments.quiet {
+        message!("rolling back {name} to release {number}");
+    }
+    deployments.finish(&submitted).await?.print();
+    Ok(())
+}
+
+/// Pulls the tags that the images of a release came from, and deploys the release's specs with those images.
+pub async fn redeploy(name: &str, number: u64, context: &Context) -> Result<()> {
+    let (deployments, release) = (Deployments::new(name, false, context), find(name, number, context).await?);
+    let registry_auth = credentials(&release, &deployments)?;
+    let mut body = RedeployRequest { release: number, registry_auth, ..RedeployRequest::default() };
+    for (key, spec) in release.services.iter().filter(|(key, _)| release.tracked_images.contains(*key)) {
+        let digest = images::latest_digest(spec, context).await;
+        body.digests.insert(key.clone(), digest.map_err(|error| error.about(&format!("service {key}")))?);
+    }
+    let send =
+        async || context.client.call(RedeployApplication { name: name.into(), body: body.clone() }).await;
+    deployments.finish(&deployments.when_due(IfRunning::Wait, send).await?).await?.print();
+    Ok(())
 }
 
 #[cfg(test)]
@@ -340,14 +259,6 @@ mod tests {
     }
 
     #[test]
-    fn the_source_of_a_rollback_names_one_release() {
-        for source in ["/path", "release 4: release 2: /path"] {
-            let release = Release { number: 7, source: source.to_owned(), ..Release::default() };
-            assert_eq!(request(&release, &[]).release_source.unwrap(), "release 7: /path");
-        }
-    }
-
-    #[test]
     fn a_release_is_replaced_only_by_a_version_that_serves() {
         let mut release = release(1, ReleaseState::Succeeded, "web");
         release.spec.services.get_mut("web").unwrap().labels.insert(LABEL_HASH.into(), "1".into());
@@ -356,19 +267,5 @@ mod tests {
         assert!(release.replaced(&[staged]).is_empty());
         assert_eq!(release.replaced(&[serde_json::json!({"Spec": spec("2")})]), ["web"]);
         assert_eq!(release.replaced(&[]), ["web"]);
-    }
-
-    #[test]
-    fn the_default_rollback_skips_releases_that_did_not_succeed() {
-        use ReleaseState::{Failed, Succeeded};
-        let all: Vec<_> = (1..)
-            .zip([Succeeded, Failed, Succeeded, Failed])
-            .map(|(number, state)| release(number, state, "web"))
-            .collect();
-        let chosen = |count: usize, is_current: bool| {
-            choose("shop", None, &all[..count], is_current).map(|it| it.number).ok()
-        };
-        assert_eq!((chosen(4, false), chosen(3, true), chosen(3, false)), (Some(3), Some(1), Some(3)));
-        assert_eq!(chosen(1, true), None);
     }
 }

@@ -1,23 +1,20 @@
 //! `gantry compose rm`: removes stopped or completed services. Named volumes and networks are kept. A later
 //! `gantry up` recreates the services.
 
-use super::containers::{Nodes, is_stopped};
+use super::containers::is_stopped;
 use super::deployment::{Deployments, IfRunning};
-use super::json_progress::{Operation, Status};
-use super::report::Report;
-use super::{Files, down, grace_period, project};
-use crate::client::{Call, segment};
+use super::{Files, down, project};
+use crate::client::Call;
 use crate::command::prompt;
 use crate::command::service::{converge::is_transient, update::read_spec};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use clap::Args;
-use gantry_compose::application::is_nameless_volume;
 use gantry_model::task_volume::ANONYMOUS_LABEL;
 use gantry_resources::application::api::DeployRequest;
+use gantry_resources::removal::{RemovalRequest, VolumePolicy};
 use serde_json::Value;
-use std::collections::BTreeSet;
 
 /// Arguments of `gantry compose rm`.
 #[derive(Debug, Args)]
@@ -69,71 +66,13 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     if !arguments.force && !prompt::confirmed(&format!("Remove {}?", keys.join(", ")))? {
         return Ok(());
     }
-    let volumes = if arguments.volumes { Volumes::Nameless } else { Volumes::Keep };
-    let mut report = Report::new(is_quiet);
-    remove(&name, &chosen, volumes, &mut report, context).await
+    let volumes = if arguments.volumes { VolumePolicy::Anonymous } else { VolumePolicy::Keep };
+    down::remove(&name, removal(&chosen, volumes), IfRunning::Wait, None, is_quiet, context).await
 }
 
-/// Which volumes to remove along with a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Volumes {
-    /// Keep all volumes.
-    Keep,
-    /// Remove anonymous volumes.
-    Nameless,
-    /// Remove anonymous volumes and named volumes. A named volume is kept if another service in the
-    /// application uses it.
-    All,
-}
-
-/// Removes services and waits until every node has removed their containers.
-pub async fn remove(
-    name: &str,
-    chosen: &[Value],
-    volumes: Volumes,
-    report: &mut Report,
-    context: &Context,
-) -> Result<()> {
-    super::containers::warn_of_unreachable(chosen, context).await?;
-    for service in chosen {
-        context.client.execute(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
-        report.say(project::key(service), "stopping", false);
-        Operation::Remove.report(Status::Working, "Service", project::key(service));
-    }
-    let mut lonely: BTreeSet<&str> = chosen.iter().flat_map(named_volumes).collect();
-    let others = if volumes == Volumes::All { project::services(name, context).await? } else { Vec::new() };
-    lonely.retain(|volume| !others.iter().flat_map(named_volumes).any(|used| used == *volume));
-    let nodes = Nodes::all(context).await?;
-    for service in chosen {
-        let key = project::key(service);
-        let of_service = format!("label={}={}", down::LABEL_SERVICE_ID, service.text("ID"));
-        for node in &nodes {
-            down::wait_gone(name, std::slice::from_ref(&of_service), node).await?;
-        }
-        report.say(key, "removed", true);
-        Operation::Remove.report(Status::Done, "Service", key);
-    }
-    if volumes == Volumes::Keep {
-        return Ok(());
-    }
-    let external = project::external_volumes(None, chosen);
-    let is_meant = |volume: &str| {
-        let mut keys = chosen.iter().map(project::key);
-        keys.any(|key| is_nameless_volume(name, key, volume))
-            || (volumes == Volumes::All && lonely.contains(volume))
-    };
-    for node in &nodes {
-        down::remove_volumes_of(name, |volume| is_meant(volume) && !external.contains(volume), report, node)
-            .await?;
-    }
-    Ok(())
-}
-
-/// Returns the sources of a service's mounts, excluding anonymous volumes. An anonymous volume is recognized
-/// by the `{{...}}` template in its source.
-fn named_volumes(service: &Value) -> impl Iterator<Item = &str> {
-    let mounts = service.list("Spec.TaskTemplate.ContainerSpec.Mounts").iter();
-    mounts.map(|mount| mount.text("Source")).filter(|source| !source.contains("{{"))
+fn removal(services: &[Value], volumes: VolumePolicy) -> RemovalRequest {
+    let services = services.iter().map(|service| project::key(service).to_owned()).collect();
+    RemovalRequest { services, volumes, ..RemovalRequest::default() }
 }
 
 /// Implements `--renew-anon-volumes`. Removes every service that mounts an anonymous volume, either directly
@@ -169,10 +108,10 @@ pub async fn remove_nameless(
         }
         chosen.push(other);
     }
-    for service in &chosen {
-        grace_period::give(service.text("ID"), grace, context).await?;
+    if chosen.is_empty() {
+        return Ok(());
     }
-    remove(name, &chosen, Volumes::Nameless, &mut Report::new(true), context).await
+    down::remove(name, removal(&chosen, VolumePolicy::Anonymous), IfRunning::Wait, grace, true, context).await
 }
 
 fn has_volumes_from(service: &Value, owner: &Value) -> bool {

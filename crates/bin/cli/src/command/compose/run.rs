@@ -122,12 +122,11 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     project.services.retain(|name, other| name == service || other.provider.is_some());
     let options = ImageOptions {
         build: arguments.build,
-        no_build: false,
         pull: images::policy(arguments.pull.as_deref())?,
         quiet: is_quiet,
         quiet_pull: arguments.quiet_pull,
         quiet_build: arguments.quiet_build,
-        needs_tags: false,
+        ..ImageOptions::default()
     };
     let mut application = up::prepare(&mut project, &options, context).await?;
     let mut spec = application.services.remove(service).unwrap_or_default();

@@ -1,56 +1,49 @@
 //! `gantry up`: deploys a Compose application to the cluster.
 //!
-//! The client loads the files, builds or pulls the images, and asks the managers to validate the deployment.
-//! It then creates networks, secrets and configs, submits the deployment, and follows its progress.
+//! The client loads the files, builds or pulls the images, submits the deployment, and follows its progress.
+//! The managers check it and create its networks, secrets and configs.
 
 mod arguments;
 
 pub use arguments::Arguments;
 
 use super::create::without_containers;
-use super::deployment::{Deployments, IfRunning, summary};
+use super::deployment::{Deployments, IfRunning, omit_large_contents};
 use super::images::{self, ImageOptions};
 use super::json_progress::{Operation, Status};
 use super::labels::{dependencies, mark, mark_network};
 use super::project::{self, key};
 use super::releases::Origin;
-use super::stop::give_containers;
 use super::{
-    Files, compose_file, grace_period, models, ports, preview, provider, resources, rm, unsupported::refuse,
-    watch,
+    Files, compose_file, grace_period, models, preview, provider, resources, rm, unsupported::refuse, watch,
 };
+use crate::command::build;
 use crate::command::service::update::read_spec;
-use crate::command::{build, fault, parse};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
+use crate::table;
 use gantry_compose::Project;
 use gantry_compose::application::{Application, Facts, application};
 use gantry_model::secret::DataSpec;
 use gantry_model::service::ServiceSpec;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
-use gantry_resources::application::{Component, Recreate, SecretKey};
-use gantry_resources::release::ReleaseFiles;
+use gantry_resources::application::{Component, Recreate, SecretKey, give_containers};
+use gantry_resources::release::{ComposeFile, ReleaseFiles};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::path::Path;
 
-/// Maximum number of bytes of secret and config data sent for validation. This is half of the daemon's
-/// request size limit.
-const MAX_DATA_SIZE: usize = 4 << 20;
+/// The project directory of a file from the dashboard. It does not exist, so relative paths lead nowhere.
+const EDITOR_DIR: &str = "/run/gantry/dashboard";
 
 /// Deploys or updates an application.
 pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let menu = "not supported. To sync file changes, use --watch. To open a web UI, run `gantry dashboard`";
     refuse(&[(arguments.menu, "--menu", menu)])?;
     arguments.quiet |= files.is_quiet();
-    let (project, source) = if arguments.json_input {
-        let (project, input) = compose_file::read(files.clone(), context).await?;
-        arguments.input = Some(input);
-        (project, Some("dashboard".to_owned()))
-    } else {
-        (project::read(files.clone(), arguments.services.clone(), context).await?, None)
-    };
-    let origin = Origin { text: source.unwrap_or_else(|| project.dir.clone()), has_made_file: false };
+    let project = project::read(files.clone(), arguments.services.clone(), context).await?;
+    let origin = Origin { text: project.dir.clone(), ..Origin::default() };
     let (until, output) = (std::mem::take(&mut arguments.until), std::mem::take(&mut arguments.output));
     let shown = output.services(&project)?;
     if !until.is_never() && !arguments.dry_run {
@@ -76,9 +69,19 @@ pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> R
 
 /// Deploys exactly the services of a loaded project, always rebuilding their images.
 pub async fn deploy_project(project: Project, quiet: bool, origin: Origin, context: &Context) -> Result<()> {
-    let mut words = vec!["--build".to_owned(), "--remove-orphans".to_owned()];
-    words.extend(quiet.then(|| "--quiet".to_owned()));
-    run_project(parse(words)?, project, origin, context).await
+    let arguments = Arguments { build: true, remove_orphans: true, quiet, ..Arguments::default() };
+    run_project(arguments, project, origin, context).await
+}
+
+/// Deploys a Compose file from the dashboard's editor. A service whose image name is unchanged keeps its
+/// image, so that an edit does not undo a rollback.
+pub async fn deploy_file(name: String, file: ComposeFile, dry_run: bool, context: &Context) -> Result<()> {
+    let dir = Path::new(EDITOR_DIR);
+    let project = compose_file::read(Files::of_dir(dir, name), &file, context).await?;
+    project::check_data_is_durable(&project, dir)?;
+    let arguments = Arguments { remove_orphans: true, dry_run, input: Some(file), ..Arguments::default() };
+    run_project(arguments, project, Origin { text: "dashboard".to_owned(), ..Origin::default() }, context)
+        .await
 }
 
 async fn run_project(
@@ -104,7 +107,9 @@ async fn run_project(
         project.disabled.extend::<BTreeMap<_, _>>(others);
     }
     scale(&mut project, &arguments.scale)?;
-    project::check_data_is_durable(&project)?;
+    // Each download of a remote project replaces the previous copy.
+    let sources = crate::command::deploy::sources();
+    project::check_data_is_durable(&project, &std::fs::canonicalize(&sources).unwrap_or(sources))?;
     let name = project.name.clone();
     let deployments = Deployments::new(&name, arguments.quiet, context).with_files(&project);
     if arguments.dry_run {
@@ -113,34 +118,35 @@ async fn run_project(
     let loaded = project.clone();
     let facts = gather_facts(&mut project, &arguments.image_options()?, context).await?;
     let (arguments, origin, build_log) = (&arguments, &origin, build::take_log());
-    let mut up =
-        Up { arguments, loaded, project, facts, build_log, origin, deployments: &deployments, context };
-    let Submitted { response, application, existing, removed } = loop {
-        if let Some(submitted) = up.submit().await? {
-            break submitted;
-        }
+    let mut up = Up {
+        arguments,
+        loaded,
+        project,
+        facts,
+        build_log,
+        has_warned: false,
+        origin,
+        deployments: &deployments,
+        context,
     };
-    report_changes(Status::Working, &response, &existing, &removed);
-    let changed = deployments.follow(&response).await?;
-    report_changes(Status::Done, &response, &existing, &removed);
-    if response.release.is_some() {
-        fault::follow_file(&name, &application.faults, arguments.quiet, context).await?;
+    let response = deployments.when_due(arguments.if_running(), async || up.submit().await).await?;
+    for (secret, password) in &response.passwords {
+        let label = origin.shown_passwords.get(secret).unwrap_or(secret);
+        table::line(&format!("{label} (shown only once): {password}"));
     }
-    if arguments.quiet || arguments.no_start {
+    if arguments.no_start {
+        response.warnings.iter().for_each(|warning| message!("WARNING: {warning}"));
+        Operation::Recreate.report_services(Status::Working, &response);
+        deployments.follow(&response, async { Ok(()) }).await?;
+        Operation::Recreate.report_services(Status::Done, &response);
         return Ok(());
     }
-    let release = response.release.map(|number| format!(" as release {number}")).unwrap_or_default();
-    deployments.report(&format!("{release}: {}", summary(&changed, &existing, &removed))).await?;
+    let addresses = deployments.finish(&response).await?;
     // `gantry deploy` prints its own URL.
-    if origin.has_made_file { Ok(()) } else { ports::report_addresses(&name, context).await }
-}
-
-/// Prints a JSON progress event for each service that a deployment changes or removes.
-fn report_changes(status: Status, plan: &DeployResponse, existing: &[Value], removed: &[String]) {
-    for service in existing.iter().filter(|it| removed.iter().any(|name| name == it.text("Spec.Name"))) {
-        Operation::Remove.report(status, "Service", key(service));
+    if !origin.has_made_file {
+        addresses.print();
     }
-    Operation::Recreate.report_services(status, plan);
+    Ok(())
 }
 
 /// State of a `gantry up` run after its images are resolved.
@@ -151,57 +157,57 @@ struct Up<'a> {
     project: Project,
     facts: Facts,
     build_log: String,
+    has_warned: bool,
     origin: &'a Origin,
     deployments: &'a Deployments<'a>,
     context: &'a Context,
 }
 
-/// A deployment that the managers have accepted.
-struct Submitted {
-    response: DeployResponse,
-    application: Application,
-    /// The application's services before this deployment.
-    existing: Vec<Value>,
-    /// Names of the services being removed.
-    removed: Vec<String>,
-}
-
 impl Up<'_> {
-    /// Validates and submits the deployment. Returns `None` if a concurrent deployment was submitted first.
-    async fn submit(&mut self) -> Result<Option<Submitted>> {
+    /// Submits the deployment. Fails with a conflict if another deployment was submitted first.
+    async fn submit(&mut self) -> Result<DeployResponse> {
         let Self { arguments, deployments, context, .. } = *self;
-        let generation = match arguments.if_running() {
-            // Defer canceling until the new deployment has passed validation.
-            IfRunning::Cancel => deployments.generation().await?,
-            if_running => deployments.idle(if_running).await?,
-        };
-        let secret_key = load_secret_key(&self.project, &mut self.facts, deployments).await?;
-        let existing = project::services(&self.project.name, context).await?;
+        let (name, if_running) = (self.project.name.clone(), arguments.if_running());
+        let (generation, secret_key, existing, ()) = tokio::try_join!(
+            deployments.generation(),
+            load_secret_key(&self.project, &mut self.facts, deployments),
+            project::services(&name, context),
+            resources::check_external(&self.project, context),
+        )?;
         let removed = resources::lost(&self.project, &existing, arguments.remove_orphans);
         let without_providers = provider::as_before(&self.project, &existing)?;
-        let (mut application, mut request) =
+        let (application, mut request) =
             arguments.request(&without_providers, &self.facts, &existing, &removed)?;
-        warn(&application, arguments.quiet);
-        resources::check_networks(&application, deployments, context).await?;
-        let plan = deployments.check(&request).await?;
-
-        // Validation passed. Everything below has side effects.
-        if arguments.if_running() == IfRunning::Cancel {
-            deployments.idle(IfRunning::Cancel).await?;
+        if !std::mem::replace(&mut self.has_warned, true) {
+            warn(&application, arguments.quiet);
         }
-        if self.project.services.values().any(|service| service.provider.is_some()) {
-            provider::provide(&mut self.project, arguments.quiet).await?;
-            (application, request) = arguments.request(&self.project, &self.facts, &existing, &removed)?;
+        let large = omit_large_contents(&mut request.secrets, &mut request.configs);
+        (request.generation, request.secret_key) = (generation, secret_key);
+        let has_providers = self.project.services.values().any(|service| service.provider.is_some());
+        // These have effects before the submission, which a refused deployment must not have.
+        if has_providers || large.is_some() || arguments.timeout.is_some() || arguments.renew_anon_volumes {
+            let plan = deployments.check(&request).await?;
+            if deployments.idle(if_running).await? != generation {
+                return Box::pin(self.submit()).await;
+            }
+            if has_providers {
+                provider::provide(&mut self.project, arguments.quiet).await?;
+                request.services =
+                    arguments.request(&self.project, &self.facts, &existing, &removed)?.1.services;
+            }
+            if let Some(contents) = large {
+                let secret_key = request.secret_key.clone();
+                let base = DeployRequest { generation, secret_key, ..DeployRequest::default() };
+                request.generation = deployments.upload(&contents, &plan, base).await?;
+            }
+            let is_replaced = |key: &str| plan.services.get(key).is_some_and(|it| *it != ServiceChange::Keep);
+            grace_period::give(&name, is_replaced, arguments.timeout, context).await?;
+            if arguments.renew_anon_volumes {
+                rm::remove_nameless(&name, &request, arguments.timeout, context).await?;
+            }
         }
-        resources::make(&application, context).await?;
-        let is_replaced = |service: &&Value| {
-            plan.services.get(key(service)).is_some_and(|change| *change != ServiceChange::Keep)
-        };
-        for service in existing.iter().filter(is_replaced) {
-            grace_period::give(service.text("ID"), arguments.timeout, context).await?;
-        }
-        if arguments.renew_anon_volumes {
-            rm::remove_nameless(&self.project.name, &request, arguments.timeout, context).await?;
+        for secret in &mut request.generated_secrets {
+            secret.show = self.origin.shown_passwords.contains_key(&secret.spec.name);
         }
         if let Some(source) = &mut request.release_source {
             source.clone_from(&self.origin.text);
@@ -209,11 +215,7 @@ impl Up<'_> {
             let compose = compose_file::to_store(&self.loaded, given, files, &application.secrets);
             request.release_files = ReleaseFiles { compose, build_log: self.build_log.clone() };
         }
-        let Some(response) = deployments.submit(DeployRequest { generation, secret_key, ..request }).await?
-        else {
-            return Ok(None);
-        };
-        Ok(Some(Submitted { response, application, existing, removed }))
+        deployments.submit(DeployRequest { replace: if_running == IfRunning::Cancel, ..request }).await
     }
 }
 
@@ -225,43 +227,46 @@ async fn dry_run(
     context: &Context,
 ) -> Result<()> {
     project::add_credentials(project, context)?;
-    let mut facts = project::facts(project, context).await?;
-    let missing = images::present(project, &mut facts, context).await?;
+    let mut facts = project::facts(project, &project::info(context).await?, context).await?;
+    let missing = images::present(project, &mut facts, arguments.input.is_some(), context).await?;
     load_secret_key(project, &mut facts, deployments).await?;
     // Listing fails on a node that is not yet in a cluster, which has no services.
     let existing = project::services(&project.name, context).await.unwrap_or_default();
     let providers = project.services.iter().filter(|(_, service)| service.provider.is_some());
     let project = &*provider::as_before(project, &existing)?;
     let removed = resources::lost(project, &existing, arguments.remove_orphans);
-    let (application, request) = arguments.request(project, &facts, &existing, &removed)?;
+    let (application, mut request) = arguments.request(project, &facts, &existing, &removed)?;
     warn(&application, false);
     project::check_free(&project.name, context).await?;
     resources::check_external(project, context).await?;
-    resources::check_networks(&application, deployments, context).await?;
+    omit_large_contents(&mut request.secrets, &mut request.configs);
     let plan = deployments.check(&request).await?;
-    plan.warnings.iter().for_each(|warning| message!("WARNING: {warning}"));
     missing.iter().for_each(|(name, operation)| preview::print(*operation, "Image", name));
-    report_changes(Status::Planned, &plan, &existing, &removed);
+    Operation::Recreate.report_services(Status::Planned, &plan);
     providers.for_each(|(key, _)| println!("call   the provider of {key}"));
-    preview::report_new_resources(&application, context).await;
-    preview::print_services(&plan, &existing, &removed, |key| {
-        missing.contains_key(&images::name(project, key))
-    });
+    preview::print_plan(&plan, |key| missing.contains_key(&images::name(project, key)));
+    let is_untouched =
+        |key: &&str| !plan.services.contains_key(*key) && plan.removed.iter().all(|it| it != key);
+    existing.iter().map(key).filter(is_untouched).for_each(|key| println!("keep   service {key}"));
     Ok(())
 }
 
 /// Collects host and cluster information, and builds or pulls the images.
 async fn gather_facts(project: &mut Project, options: &ImageOptions, context: &Context) -> Result<Facts> {
     project::add_credentials(project, context)?;
-    let mut facts = project::facts(project, context).await?;
+    let info = project::info(context).await?;
+    let mut facts = project::facts(project, &info, context).await?;
     // Fail on unsupported configuration before pulling any image.
     application(project, &facts)?;
     models::provide(project, options.quiet).await?;
-    facts.images = images::find(project, options, context).await?;
+    (facts.images, ()) = tokio::try_join!(
+        images::find(project, options, context),
+        project::check_free(&project.name, context)
+    )?;
     facts.mounted = images::find_mounted(project, options, context).await?;
-    project::check_free(&project.name, context).await?;
-    project::ensure_cluster(context).await?;
-    resources::check_external(project, context).await?;
+    if info.text("Swarm.LocalNodeState") == "inactive" {
+        project::ensure_cluster(context).await?;
+    }
     Ok(facts)
 }
 
@@ -279,15 +284,37 @@ async fn load_secret_key(
         return Ok(SecretKey::default());
     }
     let stored = deployments.secret_key().await?;
-    let new = if stored.0.is_empty() { resources::new_secret_key()? } else { SecretKey::default() };
+    let new = if stored.0.is_empty() { new_secret_key()? } else { SecretKey::default() };
     facts.key = if stored.0.is_empty() { new.0.clone() } else { stored.0 };
     Ok(new)
 }
 
-fn objects(project: &Project, facts: &Facts) -> Result<Application> {
+/// Generates a random key for deriving the names of an application's secrets.
+fn new_secret_key() -> Result<SecretKey> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random)
+        .map_err(|error| Error::Stream(format!("failed to generate a key: {error}")))?;
+    Ok(SecretKey(DataSpec::encoded(&random)))
+}
+
+/// Converts a project, and returns a request for its networks, secrets and configs.
+fn objects(project: &Project, facts: &Facts) -> Result<(Application, DeployRequest)> {
     let mut application = application(project, facts)?;
     application.networks.iter_mut().for_each(mark_network);
-    Ok(application)
+    // Templates have hyphens in place of the underscores of a key.
+    let is_default = |key: &String, name: &String| {
+        [key.clone(), key.replace('_', "-")].iter().any(|key| *name == format!("{}_{key}", project.name))
+    };
+    let explicit = project.networks.iter().filter(|(key, network)| !is_default(key, &network.name));
+    let request = DeployRequest {
+        networks: application.networks.clone(),
+        explicit_networks: explicit.map(|(_, network)| network.name.clone()).collect(),
+        secrets: application.secrets.clone(),
+        configs: application.configs.clone(),
+        generated_secrets: application.generated_secrets.clone(),
+        ..DeployRequest::default()
+    };
+    Ok((application, request))
 }
 
 fn warn(application: &Application, is_quiet: bool) {
@@ -302,28 +329,39 @@ pub async fn prepare(
     options: &ImageOptions,
     context: &Context,
 ) -> Result<Application> {
-    let mut facts = gather_facts(project, options, context).await?;
+    let facts = gather_facts(project, options, context).await?;
     provider::provide(project, options.quiet).await?;
-    let deployments = Deployments::new(&project.name, true, context).with_files(project);
-    loop {
-        let secret_key = load_secret_key(project, &mut facts, &deployments).await?;
-        if secret_key.0.is_empty() {
-            break;
-        }
-        // Submit an empty deployment to persist the new key.
-        let generation = deployments.idle(IfRunning::Wait).await?;
-        deployments.submit(DeployRequest { generation, secret_key, ..DeployRequest::default() }).await?;
-    }
-    let application = objects(project, &facts)?;
+    resources::check_external(project, context).await?;
+    let application = create_objects(project, facts, context).await?;
     warn(&application, options.quiet);
-    resources::check_networks(&application, &deployments, context).await?;
-    resources::make(&application, context).await?;
     Ok(application)
 }
 
+/// Has the managers create a project's missing networks, secrets and configs, in a deployment without
+/// services.
+pub async fn create_objects(project: &Project, mut facts: Facts, context: &Context) -> Result<Application> {
+    let deployments = Deployments::new(&project.name, true, context).with_files(project);
+    let submit = async || {
+        let mut generation = deployments.generation().await?;
+        let secret_key = load_secret_key(project, &mut facts, &deployments).await?;
+        let (application, mut request) = objects(project, &facts)?;
+        let large = omit_large_contents(&mut request.secrets, &mut request.configs);
+        let plan = deployments.check(&request).await?;
+        if let Some(contents) = large {
+            let base =
+                DeployRequest { generation, secret_key: secret_key.clone(), ..DeployRequest::default() };
+            generation = deployments.upload(&contents, &plan, base).await?;
+        }
+        if !plan.created.is_empty() {
+            deployments.submit(DeployRequest { generation, secret_key, ..request }).await?;
+        }
+        Ok(application)
+    };
+    deployments.when_due(IfRunning::Wait, submit).await
+}
+
 impl Arguments {
-    /// Converts a project into two values. The [`Application`] holds the project's networks, secrets and
-    /// configs. The [`DeployRequest`] deploys the project's services.
+    /// Converts a project, and returns the request that deploys it. The services move to the request.
     fn request(
         &self,
         project: &Project,
@@ -331,7 +369,7 @@ impl Arguments {
         existing: &[Value],
         removed: &[String],
     ) -> Result<(Application, DeployRequest)> {
-        let mut application = objects(project, facts)?;
+        let (mut application, objects) = objects(project, facts)?;
         let mut specs = std::mem::take(&mut application.services);
         for (key, spec) in &mut specs {
             // In a dry run, an image that is yet to be built may have no name.
@@ -351,14 +389,9 @@ impl Arguments {
             };
             (key, Component { spec, depends_on, recreate, ..Component::default() })
         };
-        // Sizes were already checked when the files were loaded, so validation can use placeholders for large
-        // contents.
-        let size: usize =
-            application.secrets.iter().chain(&application.configs).map(|it| it.data.len()).sum();
-        let light = |it: &DataSpec| DataSpec {
-            data: if size > MAX_DATA_SIZE { DataSpec::encoded(b"-") } else { it.data.clone() },
-            ..it.clone()
-        };
+        let tracked = facts.images.iter().filter(|(key, image)| {
+            project.services.get(*key).is_some_and(|service| images::is_tracked(service, image))
+        });
         // Only a full deployment is a valid rollback target.
         let is_whole = self.services.is_empty() && !self.no_recreate && !self.no_start;
         // A project with only providers has no services, and the managers reject an empty release.
@@ -370,10 +403,9 @@ impl Arguments {
             prune: !self.no_start,
             has_local_paths: facts.is_local,
             timeout: self.wait_timeout.filter(|seconds| *seconds > 0),
-            networks: application.networks.clone(),
-            secrets: application.secrets.iter().map(light).collect(),
-            configs: application.configs.iter().map(light).collect(),
-            ..DeployRequest::default()
+            tracked_images: tracked.map(|(key, _)| key.clone()).collect(),
+            faults: application.faults.clone(),
+            ..objects
         };
         Ok((application, request))
     }
@@ -390,7 +422,8 @@ impl Arguments {
             } else if let (Some(spec), Ok(mut old)) = (specs.get_mut(key(stored)), read_spec(stored)) {
                 // Start a stopped service with its existing spec.
                 if old.is_stopped() && !spec.is_stopped() {
-                    give_containers(stored, &mut old);
+                    let previous = serde_json::from_value(stored.at("PreviousSpec").clone()).ok();
+                    give_containers(&mut old, previous.as_ref());
                 }
                 *spec = old;
             }
@@ -419,6 +452,7 @@ impl Arguments {
             no_build: self.no_build,
             pull: images::policy(self.pull.as_deref())?,
             needs_tags: false,
+            keeps_deployed: self.input.is_some(),
             quiet: self.quiet,
             quiet_pull: self.quiet_pull,
             quiet_build: self.quiet_build,

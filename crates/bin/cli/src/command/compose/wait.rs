@@ -3,7 +3,6 @@
 use super::containers::Nodes;
 use super::{Files, down, project};
 use crate::client::{Call, segment};
-use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -36,7 +35,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         status = code;
     }
     if arguments.down_project {
-        down::run(parse(Vec::new())?, files, context).await?;
+        down::run(down::Arguments::default(), files, context).await?;
     }
     Error::exit(status)
 }

@@ -2,11 +2,12 @@
 
 use crate::command::compose::{isolation, routes};
 use crate::error::{Error, Result};
-use clap::Args;
+use gantry_compose::application::is_generated;
 use gantry_compose::model::{Cgroup, Ipam, Mount, MountKind, Namespace, NetworkMode};
-use gantry_compose::{Project, Service, Variables};
+use gantry_compose::{Project, Service};
+use gantry_endpoints::worker::Checkout;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The `x-gantry` keys that a preview does not get. Its backups would be mixed with real ones, its faults
 /// could target any service, and nobody would promote its updates.
@@ -17,52 +18,20 @@ const PREVIEW_MOUNTS: [&str; 4] = ["/etc/localtime", "/etc/timezone", "/etc/ssl/
 const PREVIEW_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE \
     NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT IPC_LOCK SYS_NICE";
 
-/// The arguments that the leader passes to `gantry deploy`.
-#[derive(Debug, Args)]
-pub struct Checkout {
-    /// The repository and commit of the source, which is a temporary checkout in a jail
-    #[arg(long = "checkout", hide = true)]
-    pub origin: Option<String>,
-    /// Deploy a preview, with hostnames in this domain unless it is empty
-    #[arg(long, hide = true)]
-    pub preview: Option<String>,
-    /// Treat the source as untrusted
-    #[arg(long, hide = true, requires = "preview")]
-    fork: bool,
-    /// An external secret, external config or add-on that the preview may use
-    #[arg(long, hide = true, requires = "preview")]
-    allow: Vec<String>,
-    /// A JSON file with the variables to use in place of the environment
-    #[arg(long, hide = true)]
-    variables: Option<PathBuf>,
-}
-
-impl Checkout {
-    /// Returns the repository's variables, or `None` for an ordinary `gantry deploy`.
-    pub fn variables(&self) -> Result<Option<Variables>> {
-        let read = |path| Ok(serde_json::from_slice(&std::fs::read(path)?)?);
-        self.variables.as_ref().map(read).transpose().map_err(Error::io("read the repository's variables"))
+/// Checks and changes the project of a checkout.
+pub fn adapt(project: &mut Project, checkout: &Checkout) -> Result<()> {
+    check(project, &checkout.root)?;
+    let Some(preview) = &checkout.preview else { return Ok(()) };
+    separate(project, &preview.domain)?;
+    if !preview.is_fork {
+        return check_shared(project, &preview.allow);
     }
-
-    /// Checks and changes the project in `dir`. Does nothing for an ordinary `gantry deploy`.
-    pub fn adapt(&self, project: &mut Project, dir: &Path) -> Result<()> {
-        if self.origin.is_some() {
-            check(project, &dir.components().take(2).collect::<PathBuf>())?;
-        }
-        if let Some(domain) = &self.preview {
-            separate(project, domain)?;
-        }
-        if self.fork {
-            isolation::check(project, "a pull request from a fork")?;
-            // Cache mounts are shared between builds, and may contain credentials and compiled code.
-            for build in project.services.values_mut().filter_map(|service| service.build.as_mut()) {
-                build.args.insert("BUILDKIT_CACHE_MOUNT_NS".to_owned(), Some(project.name.clone()));
-            }
-        } else if self.preview.is_some() {
-            check_shared(project, &self.allow)?;
-        }
-        Ok(())
+    isolation::check(project, "a pull request from a fork")?;
+    // Cache mounts are shared between builds, and may contain credentials and compiled code.
+    for build in project.services.values_mut().filter_map(|service| service.build.as_mut()) {
+        build.args.insert("BUILDKIT_CACHE_MOUNT_NS".to_owned(), Some(project.name.clone()));
     }
+    Ok(())
 }
 
 fn refuse(key: &str, field: &str, reason: &str) -> Result<()> {
@@ -92,7 +61,8 @@ fn check(project: &Project, root: &Path) -> Result<()> {
 /// Rejects a preview that uses objects outside its application, unless they are `allowed`. Otherwise a branch
 /// would run its migrations on the production database.
 fn check_shared(project: &Project, allowed: &[String]) -> Result<()> {
-    let secrets = project.secrets.values().filter(|it| it.external).map(|it| ("secret", it.name.clone()));
+    let secrets = project.secrets.values().filter(|it| it.external && !is_generated(it));
+    let secrets = secrets.map(|it| ("secret", it.name.clone()));
     let configs = project.configs.values().filter(|it| it.external).map(|it| ("config", it.name.clone()));
     let addons = project.services.values().flat_map(|service| {
         let bindings = isolation::settings(&service.extensions)["addons"].as_object().cloned();
@@ -166,7 +136,8 @@ fn separate(project: &mut Project, domain: &str) -> Result<()> {
         (network.name, network.external, network.driver, network.driver_opts, network.ipam) =
             (own(key), false, String::new(), BTreeMap::new(), Ipam::default());
     }
-    project.secrets.iter_mut().filter(|(_, it)| !it.external).for_each(|(key, it)| it.name = own(key));
+    let secrets = project.secrets.iter_mut().filter(|(_, it)| !it.external || is_generated(it));
+    secrets.for_each(|(key, it)| it.name = own(key));
     project.configs.iter_mut().filter(|(_, it)| !it.external).for_each(|(key, it)| it.name = own(key));
     let built = project.services.iter().filter(|(_, it)| it.build.is_some() && !it.image.is_empty());
     let tags: BTreeMap<String, String> =

@@ -22,6 +22,7 @@ use gantry_rbac::Policy;
 use gantry_resources::Resource as _;
 use gantry_resources::node_rollout::NodeRollout;
 use gantry_resources::rebalance::Rebalance;
+use gantry_resources::removal::Removal;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use jiff::Timestamp;
@@ -232,12 +233,12 @@ fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
         .map_err(|e| Error::from_cause("prepare the restored state", &e))
 }
 
-/// Ends the volume moves and plans in a restored state. Resuming an old move could delete a copy of the
-/// volume that is now in use again.
+/// Ends the volume moves, removals and plans in a restored state. Resuming an old move or removal could
+/// delete a volume that is now in use again.
 fn drop_operations(old: &mut State) -> Result<()> {
     let changes = gantry_planner::plans::reset(old);
     apply(old, &changes)?;
-    let kinds = [VolumeMove::KIND, NodeRollout::KIND, Rebalance::KIND];
+    let kinds = [VolumeMove::KIND, Removal::KIND, NodeRollout::KIND, Rebalance::KIND];
     let moves = kinds.into_iter().flat_map(|kind| old.resources().of_kind(kind).iter());
     let changes: Vec<Change> =
         moves.map(|stored| Change::delete(ObjectRef::Resource(stored.raw.key()))).collect();

@@ -5,6 +5,7 @@
 //! stored deployment refers to existing objects by ID.
 
 use super::dry_run::DryRun;
+use super::objects::Objects;
 use super::preflight::Preflight;
 use super::{check_host, clean, conflicts, unknown_labels, without_effect};
 use crate::daemon::{Daemon, Shared};
@@ -19,18 +20,19 @@ use gantry_endpoints::applications::{CheckDeployment, SubmitDeployment};
 use gantry_http_server::ApiError;
 use gantry_model::digest::Digest;
 use gantry_model::id::ServiceId;
-use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
+use gantry_planner::application::objects::{Claim, Claimant};
+use gantry_planner::application::removal::{self, DataConflict};
 use gantry_planner::application::{self, Submission, is_up_to_date, order, ownership, ports, references};
 use gantry_planner::volume::pin::{self, Origin, PinError};
 use gantry_planner::{Ids, State, find, validate, volume};
-use gantry_rbac::{Kind, Labels, Verb};
+use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
     Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, Recreate, Write, is_other_mode,
-    is_part_of, without_added_labels,
+    is_part_of, service_key, without_added_labels,
 };
 use gantry_resources::release::{MAX_BUILD_LOG_LEN, MAX_FILE_SIZE, MAX_SOURCE_LEN, Release, ReleaseFiles};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,86 +42,54 @@ use std::time::Duration;
 /// the cost of validation grows quadratically.
 const MAX_WRITES: usize = 5000;
 
+/// How a deployment came about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// The client sent the specs.
+    Client,
+    /// It stops, starts or restarts services.
+    Services,
+    /// It restores the release with this number.
+    Rollback(u64),
+    /// It gives the release with this number new images.
+    Redeploy(u64),
+}
+
+impl Source {
+    fn release(self) -> Option<u64> {
+        match self {
+            Self::Client | Self::Services => None,
+            Self::Rollback(number) | Self::Redeploy(number) => Some(number),
+        }
+    }
+}
+
 /// Handles `POST /gantry/applications/{name}/check`, which reports what a deployment would change or why it
-/// would be rejected. Also runs preflight checks on the nodes.
+/// would be rejected.
 pub async fn check(
     daemon: Shared,
     principal: Principal,
-    CheckDeployment { name, body: mut request }: CheckDeployment,
+    CheckDeployment { name, body }: CheckDeployment,
 ) -> Result<DeployResponse, ApiError> {
     let state = state(&daemon).await?;
-    set_defaults(&state, &name, &mut request);
-    check_request(&name, &request)?;
-    let mut admission = Admission::new(&daemon, &principal, &state, &name, true);
-    for spec in std::mem::take(&mut request.networks) {
-        let about = about(ObjectKind::Network, &spec.name);
-        if state.network_named(&spec.name).is_none() {
-            admission.response.warnings.extend(gantry_planner::validate::network_warnings(&state, &spec));
-        }
-        admission.copy.network(spec).map_err(about)?;
-    }
-    for spec in std::mem::take(&mut request.secrets) {
-        let about = about(ObjectKind::Secret, &spec.name);
-        admission.copy.secret(spec).map_err(about)?;
-    }
-    for spec in std::mem::take(&mut request.configs) {
-        let about = about(ObjectKind::Config, &spec.name);
-        admission.copy.config(spec).map_err(about)?;
-    }
-    admission.run(&request).await?;
-    let (mut preflight, after) = (Preflight::new(&daemon), &admission.copy.state);
-    for spec in &admission.new_tasks {
-        conflicts::check_ports(after, spec)
-            .map_err(ApiError::from)
-            .map_err(about(ObjectKind::Service, &spec.name))?;
-        preflight.run(after, spec).await.map_err(about(ObjectKind::Service, &spec.name))?;
-    }
-    Ok(admission.response)
+    Admission::new(&daemon, &principal, &state, &name, Source::Client, true).deploy(body).await
 }
 
 /// Handles `POST /gantry/applications/{name}/deploy`, which starts a deployment without waiting for it.
 pub async fn submit(
     daemon: Shared,
     principal: Principal,
-    SubmitDeployment { name, body: mut request }: SubmitDeployment,
+    SubmitDeployment { name, body }: SubmitDeployment,
 ) -> Result<DeployResponse, ApiError> {
     let state = daemon.cluster.state().await?;
-    set_defaults(&state, &name, &mut request);
-    check_request(&name, &request)?;
-    let mut admission = Admission::new(&daemon, &principal, &state, &name, false);
-    admission.run(&request).await?;
-    let removed = [request.remove_first.as_slice(), &request.remove_last].concat();
-    let submission = admission.submission(request)?;
-    principal.audit_event.is_about("deploy", Application::KIND, &name);
-    let changed = admission.response.services.iter().filter(|(_, change)| **change != ServiceChange::Keep);
-    let changed: Vec<&str> = changed.map(|(key, _)| key.as_str()).collect();
-    principal.audit_event.has_result(&format!(
-        "changes: {}; removes: {}",
-        changed.join(", "),
-        removed.join(", ")
-    ));
-    let requested = submission.generation;
-    if let Err(error) = daemon.cluster.deploy(submission).await {
-        if !matches!(error.kind, ErrorKind::OutOfSequence) {
-            return Err(error.into());
-        }
-        let state = daemon.cluster.state().await?;
-        return Err(out_of_sequence(&state, &name, requested));
-    }
-    let generation = requested.saturating_add(1);
-    let state = daemon.cluster.known_state().unwrap_or_default();
-    let stored = state.resources().get::<Application>(&name);
-    let deployment =
-        stored.iter().flat_map(|it| &it.status.deployments).find(|it| it.generation == generation);
-    Ok(DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response })
+    Admission::new(&daemon, &principal, &state, &name, Source::Client, false).deploy(body).await
 }
 
 /// Builds the 409 error for a deployment that the leader rejected. Either another deployment is in progress,
 /// or `requested` is not the application's current generation.
-fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
-    let stored = state.resources().get::<Application>(name);
-    let (current, is_running) =
-        stored.map_or((0, false), |it| (it.status.generation(), it.status.running().is_some()));
+pub(super) fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
+    let status = application::status(state, name);
+    let (current, is_running) = (status.generation(), status.running().is_some());
     // If the generation matches, the conflicting deployment finished after the rejection.
     let message = if is_running || current == requested {
         format!(
@@ -162,21 +132,26 @@ fn spec_hash(spec: &ServiceSpec) -> String {
     Digest::from_content(&serde_json::to_vec(&spec).unwrap_or_default()).hex()
 }
 
+/// Validates the name of an application.
+pub(super) fn check_name(name: &str) -> Result<(), ApiError> {
+    if name.len() <= 255 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) {
+        return Ok(());
+    }
+    Err(ApiError::bad_request(format!(
+        "invalid application name {name:?}: expected up to 255 letters, digits, dots, dashes and underscores"
+    )))
+}
+
 /// Validates the parts of a request that do not depend on the cluster state.
 fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
     let invalid = |field: String, reason: &str| {
         Err(ApiError::bad_request(format!("invalid deployment of {name}: {field}: {reason}")))
     };
-    let is_name =
-        name.len() <= 255 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte));
-    if !is_name {
-        return invalid(
-            "name".to_owned(),
-            "expected up to 255 letters, digits, dots, dashes and underscores",
-        );
-    }
+    check_name(name)?;
     let DeployRequest { networks, secrets, configs, remove_first, remove_last, services, .. } = request;
     if networks.len()
+        + request.generated_secrets.len()
+        + request.faults.len()
         + secrets.len()
         + configs.len()
         + remove_first.len()
@@ -230,10 +205,11 @@ fn about(kind: ObjectKind, name: &str) -> impl FnOnce(ApiError) -> ApiError + us
 }
 
 /// Admission state for one deployment. Writes are simulated in the order in which the leader will apply them.
-struct Admission<'a> {
+pub(super) struct Admission<'a> {
     daemon: &'a Daemon,
     principal: &'a Principal,
     name: &'a str,
+    source: Source,
     is_dry_run: bool,
     /// The state before the deployment.
     before: &'a State,
@@ -242,17 +218,19 @@ struct Admission<'a> {
     spec: Application,
     /// Keys of the services that keep their currently stored spec, rather than the spec in the request.
     kept: BTreeSet<String>,
+    objects: Vec<Claim>,
     response: DeployResponse,
     /// The specs of the services that need new containers, in the form that the managers would store.
     new_tasks: Vec<ServiceSpec>,
 }
 
 impl<'a> Admission<'a> {
-    fn new(
+    pub fn new(
         daemon: &'a Daemon,
         principal: &'a Principal,
         before: &'a State,
         name: &'a str,
+        source: Source,
         is_dry_run: bool,
     ) -> Self {
         let (copy, spec, response) =
@@ -261,11 +239,13 @@ impl<'a> Admission<'a> {
             daemon,
             principal,
             name,
+            source,
             is_dry_run,
             before,
             copy,
             spec,
             kept: BTreeSet::new(),
+            objects: Vec::new(),
             response,
             new_tasks: Vec::new(),
         }
@@ -277,17 +257,101 @@ impl<'a> Admission<'a> {
         found.filter(|found| is_part_of(&found.spec.labels, self.name))
     }
 
+    /// Admits the deployment and, unless this is a dry run, hands it to the leader.
+    pub async fn deploy(mut self, mut request: DeployRequest) -> Result<DeployResponse, ApiError> {
+        let Self { daemon, principal, name, .. } = self;
+        set_defaults(self.before, name, &mut request);
+        check_request(name, &request)?;
+        self.run(&request).await?;
+        if !self.is_dry_run {
+            self.check_is_due(&request)?;
+        }
+        // A service that is started again has run before, and `stop` must always succeed.
+        if self.source != Source::Services {
+            self.preflight().await?;
+        }
+        if self.is_dry_run {
+            return Ok(self.response);
+        }
+        let submission = self.submission(request)?;
+        principal.audit_event.is_about("deploy", Application::KIND, name);
+        let changed = self.response.services.iter().filter(|(_, change)| **change != ServiceChange::Keep);
+        let changed: Vec<&str> = changed.map(|(key, _)| key.as_str()).collect();
+        let (changed, removed) = (changed.join(", "), self.response.removed.join(", "));
+        principal.audit_event.has_result(&format!("changes: {changed}; removes: {removed}"));
+        if let Some(running) = application::status(self.before, name).running() {
+            self.response
+                .warnings
+                .push(format!("canceled the deployment of {name} that {} started", running.user));
+        }
+        let requested = submission.generation;
+        if let Err(error) = daemon.cluster.deploy(submission).await {
+            let state = daemon.cluster.known_state().filter(|_| error.kind == ErrorKind::OutOfSequence);
+            return Err(state.map_or_else(|| error.into(), |state| out_of_sequence(&state, name, requested)));
+        }
+        let generation = requested.saturating_add(1);
+        let status = application::status(&daemon.cluster.known_state().unwrap_or_default(), name);
+        let release =
+            status.deployments.iter().find(|it| it.generation == generation).and_then(|it| it.release);
+        Ok(DeployResponse { generation, release, ..self.response })
+    }
+
+    /// Fails if the deployment has to wait for another one, or for a removal.
+    fn check_is_due(&self, request: &DeployRequest) -> Result<(), ApiError> {
+        let (name, status) = (self.name, application::status(self.before, self.name));
+        if status.generation() != request.generation || status.running().is_some() && !request.replace {
+            return Err(out_of_sequence(self.before, name, request.generation));
+        }
+        let conflict = removal::conflict(self.before, name, &self.spec, &self.objects);
+        let Some(DataConflict { removal, object, down_node }) = conflict else { return Ok(()) };
+        let Some(node) = down_node else {
+            let error = ApiError::conflict(format!("{object} of application {name} is being removed"));
+            return Err(error.of_kind(Some(gantry_api::error::ErrorKind::DeploymentConflict)));
+        };
+        Err(ApiError::conflict(format!(
+            "cannot deploy {name} because the removal of {object} waits for node {node}, which is down. Start \
+             the node, or remove it with `gantry node rm {node}`. To keep the data instead, run `gantry \
+             resource rm removal {removal}`"
+        )))
+    }
+
+    /// Asks the nodes whether they could run the new tasks.
+    async fn preflight(&self) -> Result<(), ApiError> {
+        let (mut preflight, after) = (Preflight::new(self.daemon), &self.copy.state);
+        for spec in &self.new_tasks {
+            conflicts::check_ports(after, spec)
+                .map_err(ApiError::from)
+                .map_err(about(ObjectKind::Service, &spec.name))?;
+            preflight.run(after, spec).await.map_err(about(ObjectKind::Service, &spec.name))?;
+        }
+        Ok(())
+    }
+
+    fn admit_objects(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
+        let Self { daemon, principal, is_dry_run, .. } = *self;
+        let services = request.services.values().map(|service| &service.spec).collect();
+        let claimant = Claimant { state: self.before, application: self.name, services };
+        let objects = Objects { daemon, principal, claimant, is_dry_run };
+        self.objects = objects.admit(request, &mut self.copy, &mut self.response)?;
+        let has_objects = self.objects.iter().any(|claim| !matches!(claim, Claim::Use(_)));
+        if has_objects {
+            admission::application::require(principal, self.before, self.name, Verb::Update)?;
+        }
+        Ok(())
+    }
+
     async fn run(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
         let verb = if request.release_source.is_some() { Verb::Update } else { Verb::Operate };
         admission::application::require(self.principal, self.before, self.name, verb)?;
-        // A rollback can release a candidate, so it needs the same permission as a promotion.
-        self.spec.is_rollback = request.rollback_to.is_some() && verb == Verb::Update;
+        self.spec.is_rollback = matches!(self.source, Source::Rollback(_));
         self.copy.is_rollback = self.spec.is_rollback;
-        if let Some(number) = request.rollback_to {
+        self.response.restored_release = self.source.release().filter(|_| self.spec.is_rollback);
+        if let Some(number) = self.source.release() {
             admission::application::require_release(self.principal, self.before, self.name, number)?;
             let specs = request.services.values().map(|service| &service.spec);
             references::check_rollback(self.before, self.name, number, specs).map_err(refused)?;
         }
+        self.admit_objects(request)?;
         let order = order::sorted(&request.services).map_err(|keys| {
             let keys = keys.join(", ");
             ApiError::bad_request(format!(
@@ -299,9 +363,7 @@ impl<'a> Admission<'a> {
             |names: &[String]| names.iter().filter_map(|name| self.existing(name)).collect::<Vec<_>>();
         let (mut first, mut last) = (existing(&request.remove_first), existing(&request.remove_last));
         // Skip volume warnings for a rollback, whose purpose is to return to the earlier data.
-        for new in
-            request.services.values().map(|service| &service.spec).filter(|_| request.rollback_to.is_none())
-        {
+        for new in request.services.values().map(|service| &service.spec).filter(|_| !self.spec.is_rollback) {
             let replaced =
                 self.existing(&new.name).map_or_else(|| [&first[..], &last].concat(), |old| vec![old]);
             for old in replaced
@@ -317,6 +379,8 @@ impl<'a> Admission<'a> {
                 request.services.values().filter(|new| self.before.service_named(&new.spec.name).is_none());
             new.any(|new| old.spec.shares_data_with(&new.spec))
         }));
+        self.response.removed =
+            first.iter().chain(&last).map(|it| service_key(&it.spec).to_owned()).collect();
         self.move_ports(request, &first)?;
         for service in first {
             if self.copy.state.service(&service.id).is_some() {
@@ -326,9 +390,8 @@ impl<'a> Admission<'a> {
         }
         for key in order {
             let wanted = &request.services[key];
-            self.service(key, wanted.clone(), request.rollback_to)
-                .map_err(about(ObjectKind::Service, &wanted.spec.name))?;
-            if request.rollback_to.is_some() {
+            self.service(key, wanted.clone()).map_err(about(ObjectKind::Service, &wanted.spec.name))?;
+            if self.source.release().is_some() {
                 self.check_ingress(&self.spec.services[key].spec)
                     .map_err(about(ObjectKind::Service, &wanted.spec.name))?;
             }
@@ -353,12 +416,20 @@ impl<'a> Admission<'a> {
         {
             admission::application::require_new(self.principal, self.name, service)?;
         }
+        if request.release_source.is_some() {
+            let new =
+                application::new_faults(&self.copy.state, self.name, &request.faults).map_err(refused)?;
+            if !new.is_empty() {
+                self.principal.require(&Operation::on_all(Verb::Create, Kind::Fault))?;
+            }
+            self.spec.faults = Some(request.faults.clone());
+        }
         self.check_pins(request)
     }
 
     fn origin(&self, request: &DeployRequest) -> Origin {
         let node = request.has_local_paths.then(|| self.daemon.cluster.info().node_id);
-        Origin { node, is_rollback: request.rollback_to.is_some() }
+        Origin { node, is_rollback: self.source.release().is_some() }
     }
 
     /// Simulates pinning the deployment's services to nodes, and reports any resulting errors and warnings.
@@ -473,12 +544,7 @@ impl<'a> Admission<'a> {
         self.copy.write(spec, Some(id)).map(drop)
     }
 
-    fn service(
-        &mut self,
-        key: &str,
-        mut wanted: Component,
-        rollback_to: Option<u64>,
-    ) -> Result<(), ApiError> {
+    fn service(&mut self, key: &str, mut wanted: Component) -> Result<(), ApiError> {
         let spec = &mut wanted.spec;
         let existing = self.existing(&spec.name);
         let old = existing.filter(|old| !is_other_mode(&old.spec, spec));
@@ -514,7 +580,7 @@ impl<'a> Admission<'a> {
             wanted.write = Write::Scale(old.id.clone());
         }
         if let Some(existing) = existing {
-            if let Some(number) = rollback_to {
+            if let Some(number) = self.source.release() {
                 self.check_owner_is_kept(existing, spec, number)?;
             }
             self.check_access_is_kept(existing, spec)?;
@@ -561,12 +627,12 @@ impl<'a> Admission<'a> {
         let has_same_tasks = |old: &ServiceSpec| {
             !old.is_stopped() && old.task_template == stored.task_template && old.ports() == stored.ports()
         };
-        if self.is_dry_run && !old.is_some_and(|old| has_same_tasks(&old.spec)) {
+        if self.source != Source::Services && !old.is_some_and(|old| has_same_tasks(&old.spec)) {
             conflicts::check(after, &stored)?;
             self.new_tasks.push(stored.clone());
         }
         let Some(existing) = existing else { return Ok(ServiceChange::Create) };
-        if !self.is_dry_run || !self.principal.may(&Resource::service(existing).operation(Verb::Read)) {
+        if !self.principal.may(&Resource::service(existing).operation(Verb::Read)) {
             return Ok(ServiceChange::Update(Vec::new()));
         }
         let network_name = |target: &str| {
@@ -595,35 +661,15 @@ impl<'a> Admission<'a> {
                 .find(|it| is_up_to_date(self.before, stored, it));
             requested.spec.clone_from(released.unwrap_or(stored));
         }
-        let files = match earlier.iter().find(|it| Some(it.spec.number) == request.rollback_to) {
-            Some(restored) => ReleaseFiles { build_log: String::new(), ..restored.spec.files.clone() },
-            None => request.release_files,
-        };
         let release = request.release_source.map(|source| Release {
             user: principal.name(),
             source,
-            files,
+            files: request.release_files,
+            tracked_images: request.tracked_images,
+            faults: request.faults,
             ..release(request.services, &spec)
         });
-        let is_removable = |kind, data: &DataSpec| {
-            request.prune
-                && is_part_of(&data.labels, name)
-                && principal.may(&Resource::data(kind, "", data).operation(Verb::Delete))
-        };
-        spec.removable_secrets = self
-            .before
-            .secrets()
-            .iter()
-            .filter(|it| is_removable(Kind::Secret, &it.spec))
-            .map(|it| it.id.clone())
-            .collect();
-        spec.removable_configs = self
-            .before
-            .configs()
-            .iter()
-            .filter(|it| is_removable(Kind::Config, &it.spec))
-            .map(|it| it.id.clone())
-            .collect();
+        spec.prune = request.prune;
         if !request.secret_key.0.is_empty() {
             admission::application::require(principal, self.before, name, Verb::Update)?;
             spec.secret_key = request.secret_key;
@@ -639,10 +685,12 @@ impl<'a> Admission<'a> {
         let mut labels = common_labels(&services);
         labels.insert(LABEL_STACK.to_owned(), name.to_owned());
         if services.is_empty() && self.before.resources().get::<Application>(name).is_none() {
-            admission::application::claim(principal, name, &mut labels)?;
+            admission::application::claim(principal, Verb::Create, name, &mut labels)?;
         }
         let (name, generation, user) = (name.to_owned(), request.generation, principal.name());
-        Ok(Submission { name, labels, generation, user, spec, release, origin, ..Submission::default() })
+        let (replace, objects, ids) =
+            (request.replace, std::mem::take(&mut self.objects), Default::default());
+        Ok(Submission { name, labels, generation, replace, objects, user, spec, release, origin, ids })
     }
 }
 
@@ -666,7 +714,7 @@ fn release(requested: BTreeMap<String, Component>, admitted: &Application) -> Re
 }
 
 /// Returns the labels common to all services, excluding service configuration labels.
-fn common_labels(services: &[&Labels]) -> Labels {
+pub(super) fn common_labels(services: &[&Labels]) -> Labels {
     let is_setting = |key: &str| {
         key != OWNER_LABEL
             && ["com.docker.compose.", "gantry.", "traefik."].iter().any(|prefix| key.starts_with(prefix))

@@ -7,23 +7,20 @@
 use super::{clean, ports};
 use crate::daemon::Daemon;
 use crate::routes::jobs::refused;
-use crate::routes::secrets::check_certificate;
 use gantry_auth::resource::Resource;
 use gantry_auth::{Principal, admission};
 use gantry_http_server::ApiError;
-use gantry_model::id::{ConfigId, NetworkId, SecretId, ServiceId};
-use gantry_model::network::{Network, NetworkSpec};
-use gantry_model::secret::{Config, DataSpec, Secret};
+use gantry_model::id::ServiceId;
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::write::{self, Target};
-use gantry_planner::{Change, ClusterNetwork, Object, State, validate};
-use gantry_rbac::{Kind, Verb};
+use gantry_planner::{Change, Object, State};
+use gantry_rbac::Verb;
 
-fn random() -> Result<[u8; 17], ApiError> {
-    let mut random = [0; 17];
+pub fn random<const N: usize>() -> Result<[u8; N], ApiError> {
+    let mut random = [0; N];
     getrandom::fill(&mut random)
-        .map_err(|error| ApiError::internal(format!("failed to generate an ID: {error}")))?;
+        .map_err(|error| ApiError::internal(format!("failed to read random bytes: {error}")))?;
     Ok(random)
 }
 
@@ -113,45 +110,8 @@ impl<'a> DryRun<'a> {
         Ok(spec)
     }
 
-    fn apply(&mut self, change: Change) -> Result<(), ApiError> {
+    pub fn apply(&mut self, change: Change) -> Result<(), ApiError> {
         let applied = self.state.apply(self.state.index() + 1, self.daemon.cluster.now(), &[change]);
         applied.map_err(|refused| ApiError::conflict(refused.reason.to_string()))
-    }
-
-    /// Simulates creating a network, unless it already exists.
-    pub fn network(&mut self, mut spec: NetworkSpec) -> Result<(), ApiError> {
-        if self.state.network_named(&spec.name).is_some() {
-            return Ok(());
-        }
-        admission::network::create(&self.daemon.authorizer, self.principal, &mut spec)?;
-        let spec = validate::network_spec(&self.state, spec).map_err(refused)?;
-        let network = Network { id: NetworkId::from_random(random()?), created: String::new(), spec };
-        self.apply(Change::create(Object::Network(Box::new(ClusterNetwork {
-            network,
-            ..Default::default()
-        }))))
-    }
-
-    /// Simulates creating a secret, unless it already exists.
-    pub fn secret(&mut self, mut spec: DataSpec) -> Result<(), ApiError> {
-        if self.state.secrets().iter().any(|known| known.spec.name == spec.name) {
-            return Ok(());
-        }
-        admission::data(self.principal, Kind::Secret, &mut spec, None)?;
-        check_certificate(&spec)?;
-        let spec = validate::secret_spec(&self.state, spec, None).map_err(refused)?;
-        let secret = Secret { id: SecretId::from_random(random()?), spec, ..Secret::default() };
-        self.apply(Change::create(Object::Secret(Box::new(secret))))
-    }
-
-    /// Simulates creating a config, unless it already exists.
-    pub fn config(&mut self, mut spec: DataSpec) -> Result<(), ApiError> {
-        if self.state.configs().iter().any(|known| known.spec.name == spec.name) {
-            return Ok(());
-        }
-        admission::data(self.principal, Kind::Config, &mut spec, None)?;
-        let spec = validate::config_spec(&self.state, spec, None).map_err(refused)?;
-        let config = Config { id: ConfigId::from_random(random()?), spec, ..Config::default() };
-        self.apply(Change::create(Object::Config(Box::new(config))))
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use gantry_resources::release::ComposeFile;
 
 /// Arguments of `gantry up`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Arguments {
     /// Build images before starting containers, even if they exist
     #[arg(long)]
@@ -87,9 +87,7 @@ pub struct Arguments {
     /// Show what would change without applying it
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Read the Compose file and its variables from standard input, as JSON from the dashboard
-    #[arg(long, hide = true)]
-    pub(super) json_input: bool,
+    /// The file from the dashboard's editor.
     #[arg(skip)]
     pub(super) input: Option<ComposeFile>,
     /// Services to deploy, along with their dependencies [default: all]

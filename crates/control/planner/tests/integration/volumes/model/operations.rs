@@ -12,12 +12,13 @@ use gantry_model::service::{
     FailureAction, LIFECYCLE_LABEL, Scale, Service, ServiceMode, ServiceSpec, UpdateConfig,
 };
 use gantry_model::task::{Goal, Task, TaskCondition, TaskState, TaskVolume};
-use gantry_planner::application::{self, Deployer, Submission};
+use gantry_planner::application::{self, Deployer, Submission, removal};
 use gantry_planner::usage::{self, Scope};
 use gantry_planner::volume::pin::Origin;
-use gantry_planner::{Change, Object, ObjectRef, Planner, kinds};
+use gantry_planner::{Change, Object, Planner, kinds};
 use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SERVICE, LABEL_STACK, Write};
 use gantry_resources::release::Release;
+use gantry_resources::removal::RemovalRequest;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::volume_standby::VolumeStandby;
@@ -293,14 +294,12 @@ impl Model {
     }
 
     fn down(&mut self) {
-        self.cancel_deployment();
-        let state = &self.world.state;
-        let services = application::services(state, APPLICATION).map(|it| ObjectRef::Service(it.id.clone()));
-        let resources = [Release::KIND, Application::KIND]
-            .into_iter()
-            .flat_map(|kind| state.resources().of_kind(kind).iter());
-        let all = services.chain(resources.map(|stored| ObjectRef::Resource(stored.raw.key())));
-        self.world.apply(&all.map(Change::delete).collect::<Vec<_>>());
+        let (state, request) = (&self.world.state, RemovalRequest { replace: true, ..Default::default() });
+        let admitted =
+            removal::Submission::new(state, APPLICATION, Default::default(), &request, |_, _, _| true);
+        let submission = removal::Submission { id: self.world.ids.resource(), ..admitted.expect("no names") };
+        let changes = removal::submit(state, &submission, self.world.now).expect("a removal");
+        self.world.apply(&changes);
         self.releases.clear();
     }
 

@@ -6,10 +6,9 @@ use super::environments::{self, Action, BRANCH, Heads};
 use super::process::{self, Tail};
 use super::provider::{Api, ProviderError};
 use super::remote::{GitError, Remote};
-use crate::Dashboard;
-use crate::deploy::jail::{self, Jail};
-use crate::secrets::{self, SecretError};
-use gantry_auth::{AuditEvent, Principal, Source};
+use gantry_auth::{AuditEvent, Authorizer, Principal, Source};
+use gantry_cluster::Cluster;
+use gantry_endpoints::worker::{self, Checkout, Preview};
 use gantry_http_server::ApiError;
 use gantry_model::error::chain;
 use gantry_model::id::ResourceId;
@@ -18,12 +17,13 @@ use gantry_planner::State;
 use gantry_rbac::record::{ROOT, User};
 use gantry_rbac::{Identity, Kind, Operation, Verb};
 use gantry_resources::git_repository::{Environment, EnvironmentState, GitRepository, GitStatus};
+use gantry_worker::secrets::{self, SecretError};
+use gantry_worker::{Jail, LocalApi};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::process::Command;
 use tokio::sync::Semaphore;
 
 /// The time limit for testing, building and deploying one commit.
@@ -32,17 +32,21 @@ const DEPLOY_TIMEOUT: Duration = Duration::from_mins(60);
 const MAX_LOG: usize = 16 << 10;
 /// How often the output of a running deployment is written to the status.
 const LOG_INTERVAL: Duration = Duration::from_secs(3);
-/// The file with the variables in the jail. In the environment, they could control the CLI or its loader.
-const VARIABLES: &str = "variables.json";
 /// The checkout's directory in the jail.
 const CHECKOUT: &str = "checkout";
 
 /// What all checks share.
 pub struct Site {
-    pub dashboard: Arc<Dashboard>,
+    pub api: LocalApi,
     /// The directory for checkouts.
     pub dir: PathBuf,
     pub builds: Semaphore,
+}
+
+impl Site {
+    fn cluster(&self) -> &Cluster {
+        &self.api.authorizer.node.cluster
+    }
 }
 
 /// Whether a check must be repeated. A failed deployment is not: it waits for the next commit.
@@ -66,7 +70,7 @@ pub enum SyncError {
     Report(#[source] ProviderError),
     #[error("failed to list the pull requests")]
     Forks(#[source] ProviderError),
-    #[error("failed to run the CLI in a jail")]
+    #[error("failed to run the worker in a jail")]
     Jail(#[from] std::io::Error),
     #[error("failed to remove preview {name}: {output}")]
     Remove { name: String, output: String },
@@ -81,14 +85,13 @@ fn refusal(user: &str) -> impl FnOnce(ApiError) -> SyncError {
 }
 
 /// Returns the repository's user, with the permissions that the user has now.
-pub fn principal(dashboard: &Dashboard, name: &str, spec: &GitRepository) -> Result<Principal> {
+pub fn principal(authorizer: &Authorizer, name: &str, spec: &GitRepository) -> Result<Principal> {
     let identity = if spec.user == ROOT { Identity::Root } else { Identity::User(spec.user.clone()) };
     // Requests from `Source::Cluster` would not be audited.
     let source =
         Source::Process { uid: rustix::process::geteuid().as_raw(), pid: std::process::id().cast_signed() };
-    let event = AuditEvent::new(&dashboard.authorizer.audit, source, &format!("git {name}"));
-    let principal =
-        Principal::new(&dashboard.authorizer, identity, "git", event).map_err(refusal(&spec.user))?;
+    let event = AuditEvent::new(&authorizer.audit, source, &format!("git {name}"));
+    let principal = Principal::new(authorizer, identity, "git", event).map_err(refusal(&spec.user))?;
     if created_at(&principal) != spec.user_created_at {
         let reason =
             "the user who configured the repository was removed. Run `gantry git update --take-over`";
@@ -136,7 +139,7 @@ impl Sync<'_> {
     /// Changes the status, and returns the result.
     async fn update(&self, change: impl Fn(&mut GitStatus)) -> Result<GitStatus> {
         let result = parking_lot::Mutex::new(GitStatus::default());
-        let cluster = &self.site.dashboard.cluster;
+        let cluster = self.site.cluster();
         let updated = cluster.update_status::<GitRepository>(self.name, |id, status| {
             let before = status.clone();
             if *id == self.id {
@@ -158,13 +161,13 @@ impl Sync<'_> {
 
     /// Carries out the most urgent action. Returns `false` if there was none.
     async fn step(&mut self) -> Result<bool> {
-        let (dashboard, name) = (&self.site.dashboard, self.name);
-        let state = dashboard.cluster.state().await?;
+        let (cluster, name) = (self.site.cluster(), self.name);
+        let state = cluster.state().await?;
         let repository = state.resources().get::<GitRepository>(name).filter(|it| it.metadata.id == self.id);
         let Some(repository) = repository else { return Ok(false) };
         let (spec, is_removed) = (repository.spec, repository.metadata.deleted_at.is_some());
         let status = self.update(|status| environments::observe_spec(name, spec, status)).await?;
-        let principal = principal(dashboard, name, spec)?;
+        let principal = principal(&self.site.api.authorizer, name, spec)?;
         let mut remote = Remote { spec, token: None };
         let listed = match is_removed {
             true => Ok(Heads::new()),
@@ -189,7 +192,7 @@ impl Sync<'_> {
             Action::Deploy(environment) => environment.application.clone(),
             Action::Remove(name) => name.clone(),
         };
-        let actions = environments::actions(name, spec, &status, &heads, dashboard.cluster.now());
+        let actions = environments::actions(name, spec, &status, &heads, cluster.now());
         let Some(action) = actions.into_iter().find(|it| !self.skipped.contains(&application(it))) else {
             return Ok(false);
         };
@@ -206,7 +209,7 @@ impl Sync<'_> {
     }
 
     fn api<'r>(&'r self, remote: &'r Remote<'_>) -> Option<Api<'r>> {
-        let http = &self.site.dashboard.authorizer.node.registries.http;
+        let http = &self.site.api.authorizer.node.registries.http;
         Some(Api { provider: remote.spec.provider?, spec: remote.spec, token: remote.token.as_deref(), http })
     }
 
@@ -250,7 +253,7 @@ impl Sync<'_> {
 
     fn jail(&self, principal: &Principal) -> Result<Jail> {
         std::fs::create_dir_all(&self.site.dir)?;
-        Ok(Jail::open_in(&self.site.dir, &self.site.dashboard, principal)?)
+        Ok(Jail::open(&self.site.dir, &self.site.api, principal)?)
     }
 
     async fn deploy(
@@ -260,13 +263,12 @@ impl Sync<'_> {
         remote: &Remote<'_>,
         mut environment: Environment,
     ) -> Result<()> {
-        let _turn = self.site.builds.acquire().await;
-        let (spec, cluster) = (remote.spec, &self.site.dashboard.cluster);
+        let _permit = self.site.builds.acquire().await;
+        let (spec, cluster) = (remote.spec, self.site.cluster());
         let is_fork = !environment.reference.starts_with(BRANCH);
         let registry_secret = if is_fork { "" } else { &spec.registry_secret };
         let credentials = secrets::auth_config(state, principal, registry_secret)?;
         let jail = self.jail(&if is_fork { principal.for_fork() } else { principal.clone() })?;
-        jail.create_dir(jail::TMP)?;
         let (git_dir, tree) = (tempfile::tempdir_in(&self.site.dir)?, jail.create_dir(CHECKOUT)?);
         // The reference may have moved on since it was listed.
         environment.commit = remote.check_out(&environment.reference, git_dir.path(), &tree).await?;
@@ -280,8 +282,8 @@ impl Sync<'_> {
             drop(api.report(&environment).await);
         }
 
-        let (mut command, output) = (self.command(&jail, spec, &environment)?, Tail::new(MAX_LOG));
-        command.envs(credentials.map(|it| (secrets::AUTH_CONFIG, it)));
+        let action = worker::Action::Checkout(self.checkout(spec, &environment));
+        let (mut command, output) = (jail.command(&name, action, credentials)?, Tail::new(MAX_LOG));
         let is_success = tokio::select! {
             finished = process::run(&mut command, DEPLOY_TIMEOUT, &output, &output) => finished?,
             never = self.publish_log(&name, &output) => match never {},
@@ -296,33 +298,25 @@ impl Sync<'_> {
         self.update_environment(&name, |it| it.clone_from(&environment)).await
     }
 
-    /// Returns the command that deploys the checkout in `jail`, and writes its variables there.
-    fn command(
-        &self,
-        jail: &Jail,
-        spec: &GitRepository,
-        environment: &Environment,
-    ) -> std::io::Result<Command> {
-        let (name, mut command) = (&environment.application, jail.command());
-        let commit = environment.commit.get(..12).unwrap_or_default();
-        command.args(["deploy", "--test", &format!("--name={name}"), &format!("--variables=/{VARIABLES}")]);
-        command.arg(format!("--checkout={}@{commit}", spec.url));
-        let is_preview = name != self.name;
-        command.args(is_preview.then(|| format!("--preview={}", spec.previews.domain)));
-        let mut variables = if !environment.reference.starts_with(BRANCH) {
-            command.arg("--fork");
-            BTreeMap::new()
-        } else if is_preview {
-            command.args(spec.previews.allow.iter().map(|name| format!("--allow={name}")));
-            spec.previews.variables.clone()
-        } else {
-            spec.variables.clone()
+    /// Describes the checkout of an environment to the worker.
+    fn checkout(&self, spec: &GitRepository, environment: &Environment) -> Checkout {
+        let is_preview = environment.application != self.name;
+        let is_fork = !environment.reference.starts_with(BRANCH);
+        let mut variables = match (is_fork, is_preview) {
+            (true, _) => BTreeMap::new(),
+            (false, true) => spec.previews.variables.clone(),
+            (false, false) => spec.variables.clone(),
         };
         variables
             .insert("GANTRY_ENVIRONMENT".into(), if is_preview { "preview" } else { "production" }.into());
-        std::fs::write(jail.path().join(VARIABLES), serde_json::to_vec(&variables)?)?;
-        command.arg(format!("/{CHECKOUT}/{}", spec.directory));
-        Ok(command)
+        let (domain, allow) = (spec.previews.domain.clone(), spec.previews.allow.clone());
+        Checkout {
+            origin: format!("{}@{}", spec.url, environment.commit.get(..12).unwrap_or_default()),
+            root: PathBuf::from("/").join(CHECKOUT),
+            directory: spec.directory.clone(),
+            variables,
+            preview: is_preview.then_some(Preview { domain, is_fork, allow }),
+        }
     }
 
     /// Keeps copying the output of a running deployment to the status.
@@ -337,8 +331,8 @@ impl Sync<'_> {
 
     async fn remove(&self, principal: &Principal, name: String) -> Result<()> {
         let jail = self.jail(principal)?;
-        let (mut command, output) = (jail.command(), Tail::new(MAX_LOG));
-        command.args(["down", "--volumes", &format!("--project-name={name}")]);
+        let mut command = jail.command(&name, worker::Action::Down { volumes: true }, None)?;
+        let output = Tail::new(MAX_LOG);
         if !process::run(&mut command, DEPLOY_TIMEOUT, &output, &output).await? {
             return Err(SyncError::Remove { name, output: output.text().trim().to_owned() });
         }

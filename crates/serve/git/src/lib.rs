@@ -1,12 +1,11 @@
 //! Deployments from Git repositories (docs/guides/deploy-from-git.md).
 //!
 //! ```text
-//! webhook, poll ─► git ls-remote ─► environments (status) ─► checkout ─► `gantry deploy` in a jail
+//! webhook, poll ─► git ls-remote ─► environments (status) ─► checkout ─► worker in a jail
 //! ```
 //!
 //! A webhook only causes a check, and its payload is never parsed. Commits come from the repository itself,
-//! so a replayed or delayed webhook cannot deploy an older one. The controller is in this crate because it
-//! runs the CLI on behalf of a user, as the dashboard does.
+//! so a replayed or delayed webhook cannot deploy an older one.
 
 mod admission;
 mod environments;
@@ -17,15 +16,15 @@ mod sync;
 mod webhook;
 
 pub use admission::admit;
-pub(crate) use webhook::receive;
+pub use webhook::receive as receive_webhook;
 
-use crate::Dashboard;
 use gantry_cluster::Result;
 use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
 use gantry_model::id::ResourceId;
 use gantry_planner::resource::Typed;
 use gantry_planner::{Change, State};
 use gantry_resources::git_repository::GitRepository;
+use gantry_worker::LocalApi;
 use jiff::Timestamp;
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -95,8 +94,8 @@ impl Check {
 
 impl GitController {
     /// Creates the controller for one leadership term. It owns `dir`, which holds the checkouts.
-    pub fn new(dashboard: Arc<Dashboard>, dir: PathBuf) -> Self {
-        let site = Arc::new(Site { dashboard, dir, builds: Semaphore::new(MAX_BUILDS) });
+    pub fn new(api: LocalApi, dir: PathBuf) -> Self {
+        let site = Arc::new(Site { api, dir, builds: Semaphore::new(MAX_BUILDS) });
         Self { site, tasks: Tasks::default(), checks: HashMap::new(), is_clean: false }
     }
 }

@@ -1,7 +1,6 @@
 //! Authorizes a write of a Git repository, and decides whose permissions its deployments get.
 
 use super::sync::{created_at, download};
-use crate::secrets;
 use gantry_auth::Principal;
 use gantry_http_server::ApiError;
 use gantry_planner::State;
@@ -10,6 +9,7 @@ use gantry_rbac::{Kind, Operation, Verb};
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::git_repository::GitRepository;
 use gantry_resources::{Metadata, RawResource, Resource};
+use gantry_worker::secrets;
 
 /// Checks that the principal may write `resource`, and sets its labels and its user.
 ///

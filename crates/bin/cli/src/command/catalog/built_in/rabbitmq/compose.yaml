@@ -20,5 +20,9 @@ volumes:
   data:
 
 secrets:
-  password: {external: true, name: "${COMPOSE_PROJECT_NAME}_password"}
-  internal: {external: true, name: "${COMPOSE_PROJECT_NAME}_internal"}
+  password: {external: true, name: "${COMPOSE_PROJECT_NAME}_password", x-gantry: {generate: true}}
+  internal: {external: true, name: "${COMPOSE_PROJECT_NAME}_internal", x-gantry: {generate: true}}
+
+# Services that bind the add-on get this URL.
+x-gantry:
+  url: "amqp://app:{password}@${COMPOSE_PROJECT_NAME}:5672/%2F"

@@ -28,3 +28,7 @@ services:
 
 volumes:
   data:
+
+# Services that bind the add-on get this URL.
+x-gantry:
+  url: "cassandra://${COMPOSE_PROJECT_NAME}:9042"

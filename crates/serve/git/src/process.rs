@@ -44,7 +44,7 @@ impl Tail {
 /// Runs `command`, and returns whether it succeeded. The two buffers may be the same. The program is killed,
 /// and counts as failed, after `timeout`. It is also killed if the future is dropped.
 pub async fn run(command: &mut Command, timeout: Duration, stdout: &Tail, stderr: &Tail) -> io::Result<bool> {
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn()?;
     let finished = async {
         let (out, err) = (child.stdout.take(), child.stderr.take());

@@ -88,7 +88,7 @@ impl Remote<'_> {
 
     fn command(&self) -> Command {
         let mut command = Command::new("git");
-        command.env_clear().current_dir("/");
+        command.env_clear().current_dir("/").stdin(std::process::Stdio::null());
         command.envs(VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.envs([
             ("GIT_ALLOW_PROTOCOL", "https:http:git"),

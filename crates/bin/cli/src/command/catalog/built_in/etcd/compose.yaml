@@ -18,4 +18,8 @@ volumes:
   data:
 
 secrets:
-  password: {external: true, name: "${COMPOSE_PROJECT_NAME}_password"}
+  password: {external: true, name: "${COMPOSE_PROJECT_NAME}_password", x-gantry: {generate: true}}
+
+# Services that bind the add-on get this URL.
+x-gantry:
+  url: "http://root:{password}@${COMPOSE_PROJECT_NAME}:2379"

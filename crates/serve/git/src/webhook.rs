@@ -1,13 +1,13 @@
 //! `POST /webhooks/NAME`: authenticates a webhook, and has the leader check the repository.
 
-use crate::{Site, secrets};
 use axum::body::Body;
-use axum::extract::{Path, State};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::StreamExt;
+use gantry_auth::Authorizer;
 use gantry_http_server::{ApiError, Reply, stream};
 use gantry_resources::git_repository::GitRepository;
+use gantry_worker::secrets;
 use http::{HeaderMap, StatusCode};
 use ring::hmac;
 use std::time::Duration;
@@ -72,19 +72,18 @@ fn is_equal(expected: &str, given: &str) -> bool {
     hmac::verify(&key, given.as_bytes(), hmac::sign(&key, expected.as_bytes()).as_ref()).is_ok()
 }
 
-/// Responds with 202 once the webhook is stored. An unknown repository gets the same 401 as a bad signature.
-pub async fn receive(
-    State(Site { dashboard, .. }): State<Site>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-    body: Body,
-) -> Reply {
+/// Responds with 202 once the webhook for the repository `name` is stored.
+///
+/// # Errors
+///
+/// Returns 401 for an unknown repository as for a bad signature, and 503 on a worker or without a leader.
+pub async fn receive(authorizer: &Authorizer, name: String, headers: HeaderMap, body: Body) -> Reply {
     let refused = || ApiError::unauthorized("unknown repository or invalid webhook signature");
     // The local copy suffices, and anonymous clients then cause no requests to the leader.
-    let state = dashboard.cluster.known_state();
+    let state = authorizer.node.cluster.known_state();
     let state = state.ok_or_else(|| ApiError::unavailable("send webhooks to a manager"))?;
     let repository = state.resources().get::<GitRepository>(&name).ok_or_else(refused)?;
-    let principal = super::sync::principal(&dashboard, &name, repository.spec).map_err(|_| refused())?;
+    let principal = super::sync::principal(authorizer, &name, repository.spec).map_err(|_| refused())?;
     let secret = secrets::text(&state, &principal, &repository.spec.webhook_secret).ok().flatten();
     let mut verifier = secret.and_then(|secret| Verifier::new(&secret, &headers)).ok_or_else(refused)?;
     let read = async {
@@ -100,7 +99,7 @@ pub async fn receive(
     if !is_complete || !verifier.verify() {
         return Err(refused());
     }
-    let counted = dashboard.cluster.update_status::<GitRepository>(&name, |_, status| {
+    let counted = authorizer.node.cluster.update_status::<GitRepository>(&name, |_, status| {
         status.webhooks += 1;
         true
     });

@@ -1,0 +1,251 @@
+//! Decides whether a deployment may use an existing network, secret or config that has the name it wants.
+//!
+//! Names are predictable, so someone else can create an object first. An object is used only if the
+//! application owns it, or if `docker stack deploy` made the same object for the same team.
+
+use super::ownership;
+use crate::change::Change;
+use crate::error::ValidationError;
+use crate::object::{ClusterNetwork, Object, ObjectRef};
+use crate::state::State;
+use crate::validate;
+use gantry_model::network::NetworkSpec;
+use gantry_model::secret::{Config, DataSpec, Secret};
+use gantry_model::service::{ContainerSpec, ServiceSpec};
+use gantry_rbac::Labels;
+use gantry_resources::application::{LABEL_HASH, LABEL_STACK, is_part_of};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// How a deployment gets one of its objects.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Claim {
+    /// The object is new. Its spec has passed admission, and is validated when it is written.
+    Create(Object),
+    /// The object exists without an owner, and becomes the application's.
+    Adopt(ObjectRef),
+    /// The object exists, and stays as it is.
+    Use(ObjectRef),
+}
+
+/// The reason that a deployment cannot use an existing object. The messages do not name the owner, whom the
+/// client may not be allowed to see.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Conflict {
+    /// The object is not the application's.
+    #[error(
+        "it already exists, and belongs to another team or application, or to none. Remove it, or choose \
+         another name. To use it as it is, declare it with `external: true`"
+    )]
+    Foreign,
+    /// A secret or config has other content.
+    #[error("it already exists with different content. Remove it, or choose another name")]
+    Content,
+    /// A network has other settings.
+    #[error(
+        "it already exists with a different configuration, which cannot change while containers use the \
+         network. Run `gantry down` first, which keeps your volumes"
+    )]
+    Settings,
+}
+
+/// A deployment that needs objects.
+#[derive(Debug)]
+pub struct Claimant<'a> {
+    /// The state before the deployment.
+    pub state: &'a State,
+    /// The name of the application.
+    pub application: &'a str,
+    /// The specs of the services that the deployment writes.
+    pub services: Vec<&'a ServiceSpec>,
+}
+
+impl Claimant<'_> {
+    /// Decides about an existing network. `wanted` has the labels that admission would add. A network with an
+    /// explicit name may belong to another application.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the network is someone else's, or has other settings.
+    pub fn network(
+        &self,
+        existing: &ClusterNetwork,
+        wanted: &NetworkSpec,
+        is_explicit: bool,
+    ) -> Result<Claim, Conflict> {
+        let (id, stored) = (&existing.network.id, &existing.network.spec);
+        let joins = |spec: &ServiceSpec| spec.effective_networks().iter().any(|it| it.target == id.as_str());
+        let owner = existing.application.as_deref();
+        let project = owner.or(stored.labels.get(LABEL_STACK).map(String::as_str));
+        let is_shared = is_explicit
+            && project.is_some_and(|project| project != self.application)
+            && self.has_same_access(&stored.labels, &wanted.labels);
+        if !is_shared && !self.may_use(owner, &stored.labels, &wanted.labels, joins) {
+            return Err(Conflict::Foreign);
+        }
+        // The hash also covers the labels, which name the application.
+        let is_same = match stored.labels.get(LABEL_HASH).filter(|_| owner == Some(self.application)) {
+            Some(hash) => wanted.labels.get(LABEL_HASH) == Some(hash),
+            None => has_settings(stored, wanted),
+        };
+        let claim = if owner.is_some() || is_shared { Claim::Use } else { Claim::Adopt };
+        is_same.then(|| claim(ObjectRef::Network(id.clone()))).ok_or(Conflict::Settings)
+    }
+
+    /// Decides about an existing secret. Empty data in `wanted` matches any content of an own secret.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the secret is someone else's, or has other content.
+    pub fn secret(
+        &self,
+        existing: &Secret,
+        wanted: &DataSpec,
+        is_generated: bool,
+    ) -> Result<Claim, Conflict> {
+        let mounts = |it: &ContainerSpec| it.secrets.iter().any(|used| used.secret_name == wanted.name);
+        let (owner, labels) = (existing.application.as_deref(), &existing.spec.labels);
+        // Whoever deployed a password may know it, so every label counts, even if no grant selects it now.
+        let mut added = labels.clone();
+        added.retain(|key, _| !wanted.labels.contains_key(key));
+        let is_trusted = || {
+            let is_of_team = |spec: &ServiceSpec| ownership::owns(&added, &spec.labels);
+            ownership::owns(&wanted.labels, labels)
+                && (added.is_empty() || self.is_established(labels, is_of_team))
+        };
+        if existing.generated != is_generated || is_generated && !is_trusted() {
+            return Err(Conflict::Foreign);
+        }
+        let object = ObjectRef::Secret(existing.id.clone());
+        self.data(object, owner, &existing.spec, wanted, |it| is_generated || mounts(it))
+    }
+
+    /// Decides about an existing config, like [`Self::secret`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the config is someone else's, or has other content.
+    pub fn config(&self, existing: &Config, wanted: &DataSpec) -> Result<Claim, Conflict> {
+        let mounts = |it: &ContainerSpec| it.configs.iter().any(|used| used.config_name == wanted.name);
+        let object = ObjectRef::Config(existing.id.clone());
+        self.data(object, existing.application.as_deref(), &existing.spec, wanted, mounts)
+    }
+
+    fn data(
+        &self,
+        object: ObjectRef,
+        owner: Option<&str>,
+        stored: &DataSpec,
+        wanted: &DataSpec,
+        mounts: impl Fn(&ContainerSpec) -> bool,
+    ) -> Result<Claim, Conflict> {
+        let refers = |spec: &ServiceSpec| spec.task_template.container_spec.as_ref().is_some_and(&mounts);
+        if !self.may_use(owner, &stored.labels, &wanted.labels, refers) {
+            return Err(Conflict::Foreign);
+        }
+        let has_content = stored.data == wanted.data || wanted.data.is_empty() && owner.is_some();
+        let claim = if owner.is_some() { Claim::Use(object) } else { Claim::Adopt(object) };
+        (has_content && stored.templating == wanted.templating).then_some(claim).ok_or(Conflict::Content)
+    }
+
+    fn may_use(
+        &self,
+        owner: Option<&str>,
+        stored: &Labels,
+        wanted: &Labels,
+        refers: impl Fn(&ServiceSpec) -> bool,
+    ) -> bool {
+        match owner {
+            // Another team may have had an application of this name.
+            Some(owner) => {
+                owner == self.application
+                    && (self.has_same_access(stored, wanted) || self.is_established(stored, refers))
+            }
+            None => is_part_of(stored, self.application) && self.has_same_access(stored, wanted),
+        }
+    }
+
+    fn has_same_access(&self, stored: &Labels, wanted: &Labels) -> bool {
+        ownership::selected(self.state, stored) == ownership::selected(self.state, wanted)
+    }
+
+    /// Returns whether the services show that an object with these labels is theirs, as when an administrator
+    /// deploys a team's application: one of them already refers to it, or all have its access labels.
+    fn is_established(&self, stored: &Labels, refers: impl Fn(&ServiceSpec) -> bool) -> bool {
+        let access = ownership::selected(self.state, stored);
+        let is_written =
+            |name: &str| self.services.is_empty() || self.services.iter().any(|it| it.name == name);
+        super::services(self.state, self.application).any(|it| is_written(&it.spec.name) && refers(&it.spec))
+            || !access.is_empty()
+                && !self.services.is_empty()
+                && self.services.iter().all(|spec| ownership::owns(&access, &spec.labels))
+    }
+}
+
+/// Returns whether a network has everything that `wanted` asks for. `attachable` is left out, because its
+/// default differs between Compose and stacks.
+fn has_settings(stored: &NetworkSpec, wanted: &NetworkSpec) -> bool {
+    let has_subnet = |subnet: &str| stored.ipam.config.iter().any(|it| it.subnet == subnet);
+    (wanted.driver.is_empty() || stored.driver == wanted.driver)
+        && stored.internal == wanted.internal
+        && wanted.enable_ipv6.is_none_or(|enabled| stored.enable_ipv6.unwrap_or(false) == enabled)
+        && wanted.ipam.config.iter().all(|it| it.subnet.is_empty() || has_subnet(&it.subnet))
+        && wanted.options.iter().all(|(key, value)| stored.options.get(key) == Some(value))
+}
+
+impl Claim {
+    /// Returns whether this is a claim on the existing `object`.
+    pub(super) fn is_on(&self, object: &ObjectRef) -> bool {
+        matches!(self, Self::Adopt(own) | Self::Use(own) if own == object)
+    }
+
+    /// Returns the change that creates or adopts the object, if it needs one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a new object is invalid or its name is taken, or if an existing one has been removed.
+    pub fn change(
+        &self,
+        state: &State,
+        application: &str,
+        now: Timestamp,
+    ) -> Result<Option<Change>, ValidationError> {
+        let mut object = match self {
+            Self::Create(object) => Some(validated(state, object.clone(), now)?),
+            Self::Adopt(ObjectRef::Network(id)) => {
+                state.network(id).map(|it| Object::Network(Box::new(ClusterNetwork::clone(it))))
+            }
+            Self::Adopt(ObjectRef::Secret(id)) => {
+                state.secret(id).map(|it| Object::Secret(Box::new(Secret::clone(it))))
+            }
+            Self::Adopt(ObjectRef::Config(id)) => {
+                state.config(id).map(|it| Object::Config(Box::new(Config::clone(it))))
+            }
+            Self::Use(object) if state.version_of(object).is_some() => return Ok(None),
+            Self::Adopt(_) | Self::Use(_) => None,
+        };
+        let owner = match &mut object {
+            Some(Object::Network(network)) => &mut network.application,
+            Some(Object::Secret(secret)) => &mut secret.application,
+            Some(Object::Config(config)) => &mut config.application,
+            _ => return Err(ValidationError::OutOfSequence),
+        };
+        if owner.replace(application.to_owned()).is_some() {
+            return Err(ValidationError::OutOfSequence);
+        }
+        Ok(object.map(if matches!(self, Self::Create(_)) { Change::create } else { Change::replace }))
+    }
+}
+
+fn validated(state: &State, mut object: Object, now: Timestamp) -> Result<Object, ValidationError> {
+    match &mut object {
+        Object::Network(it) => {
+            it.network.spec = validate::network_spec(state, std::mem::take(&mut it.network.spec))?;
+            it.network.created = now.to_string();
+        }
+        Object::Secret(it) => it.spec = validate::secret_spec(state, std::mem::take(&mut it.spec), None)?,
+        Object::Config(it) => it.spec = validate::config_spec(state, std::mem::take(&mut it.spec), None)?,
+        _ => {}
+    }
+    Ok(object)
+}

@@ -1,0 +1,275 @@
+//! The endpoints behind `gantry down`: admission of a removal, its progress, and each node's part of it.
+
+use super::deploy::{check_name, common_labels, out_of_sequence};
+use super::dry_run::random;
+use crate::daemon::{Daemon, Shared};
+use crate::routes::jobs::refused;
+use crate::routes::secrets::certificate_user;
+use crate::routes::settings::{missing, state};
+use crate::routes::volumes::{shown_user, unknown_users};
+use gantry_api::volume::VolumeList;
+use gantry_auth::resource::{Resource, kind_of_data, require_for_resource};
+use gantry_auth::{Principal, admission};
+use gantry_cluster::ErrorKind;
+use gantry_endpoints::applications::{InspectRemoval, RemoveApplication};
+use gantry_endpoints::internal::CleanUpNode;
+use gantry_engine::{ContainerView, RemoveOptions};
+use gantry_executor::LABEL_SERVICE_ID;
+use gantry_executor::faults::nodes::NodeRequest;
+use gantry_http_server::ApiError;
+use gantry_model::id::ResourceId;
+use gantry_model::secret::DataSpec;
+use gantry_planner::application::removal::{self, Submission};
+use gantry_planner::application::{self, ownership};
+use gantry_planner::resource::Typed;
+use gantry_planner::usage::Scope;
+use gantry_planner::validate::ValidationError;
+use gantry_planner::{State, kinds};
+use gantry_rbac::{Kind, Labels, Operation, Verb};
+use gantry_resources::Resource as _;
+use gantry_resources::application::api::ObjectName;
+use gantry_resources::application::{Application, LABEL_PROJECT, LABEL_STACK};
+use gantry_resources::removal::{
+    KeptObject, NodeCleanup, NodeCleanupResult, Removal, RemovalProgress, RemovalRequest, Selector,
+    VolumePolicy,
+};
+use http::Method;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// The label that marks the containers of `compose run`.
+const LABEL_ONE_OFF: &str = "com.docker.compose.oneoff";
+/// Docker's default stop timeout, in seconds.
+const DEFAULT_GRACE_PERIOD: u64 = 10;
+/// How long a node waits for its agent to remove the containers of ended tasks, before it tries that itself.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a dry run waits for the volumes of a node.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+pub async fn submit(
+    daemon: Shared,
+    principal: Principal,
+    RemoveApplication { name, body: request }: RemoveApplication,
+) -> Result<RemovalProgress, ApiError> {
+    check_name(&name)?;
+    let (state, now) = (state(&daemon).await?, daemon.cluster.now());
+    let mut submission = admit(&daemon, &principal, &state, &name, &request)?;
+    principal.audit_event.is_about("remove", Application::KIND, &name);
+    let (services, generation) = (&submission.spec.services, submission.generation);
+    let specs =
+        services.keys().filter_map(|id| state.service(id)?.spec.task_template.container_spec.as_ref());
+    let periods = specs.filter_map(|it| u64::try_from(it.stop_grace_period? / 1_000_000_000).ok());
+    let grace_period = periods.fold(DEFAULT_GRACE_PERIOD, u64::max);
+    let mut progress =
+        RemovalProgress { services: services.values().cloned().collect(), ..Default::default() };
+
+    let changes = removal::submit(&state, &Submission { replace: true, ..submission.clone() }, now);
+    let after = match changes {
+        Err(ValidationError::OutOfSequence) => return Err(out_of_sequence(&state, &name, generation)),
+        changes => state.preview(now, &changes.map_err(refused)?).map_err(refused)?,
+    };
+    let mut certificates = BTreeSet::new();
+    submission.spec.secrets.retain(|id| {
+        let found = state.secret(id).and_then(|it| Some((it, certificate_user(&after, it, now)?.0)));
+        let kept = found.map(|(it, user)| KeptObject {
+            object: ObjectName::Secret(it.spec.name.clone()),
+            user: user.to_string(),
+        });
+        kept.map(|kept| certificates.insert(kept)).is_none()
+    });
+    let spec = &submission.spec;
+    if request.dry_run {
+        let planned = removal::preview(&after, spec, now);
+        (progress.removed, progress.kept) = (planned.removed, planned.kept);
+        progress.removed.extend(list_volumes(&daemon, &state, spec).await);
+    } else if daemon.cluster.is_inactive() {
+        // Without a cluster there are no services, but volumes may remain.
+        let cleanup = NodeCleanup { volumes: spec.volumes.clone(), ..NodeCleanup::default() };
+        NodeCleanupResult { removed: progress.removed, kept: progress.kept } =
+            clean(&daemon, &cleanup).await?;
+    } else {
+        // A repeated `down` follows the removal that is still waiting.
+        let is_repeated = |it: &Typed<'_, Removal>| {
+            generation == 0
+                && spec.services.is_empty()
+                && it.spec.containers == spec.containers
+                && (spec.volumes.is_none() || it.spec.volumes == spec.volumes)
+                && spec.networks.is_subset(&it.spec.networks)
+                && spec.secrets.is_subset(&it.spec.secrets)
+                && spec.configs.is_subset(&it.spec.configs)
+        };
+        let earlier = removal::unfinished(&state, &name).find(is_repeated).map(|it| it.metadata.name.clone());
+        let removal = earlier.clone().unwrap_or_else(|| submission.name());
+        if earlier.is_none() {
+            daemon.cluster.remove_application(submission).await.map_err(|error| match error.kind {
+                ErrorKind::OutOfSequence => out_of_sequence(&state, &name, generation),
+                _ => error.into(),
+            })?;
+        }
+        let state = daemon.cluster.known_state().unwrap_or_default();
+        let stored =
+            state.resources().get::<Removal>(&removal).ok_or_else(|| missing::<Removal>(&removal))?;
+        progress = RemovalProgress { grace_period, ..removal::progress(&state, stored) };
+    }
+    progress.kept.append(&mut certificates);
+    Ok(for_client(&principal, progress))
+}
+
+/// Asks the nodes that are up which of their volumes a removal selects.
+async fn list_volumes(daemon: &Daemon, state: &State, spec: &Removal) -> Vec<ObjectName> {
+    let Some(selector) = &spec.volumes else { return Vec::new() };
+    let request = NodeRequest { method: Method::GET, target: "/volumes", timeout: LIST_TIMEOUT };
+    let (lists, _) = request.ask_all::<VolumeList>(&daemon.cluster, state).await;
+    let local = lists.into_values().flat_map(|list| list.volumes).filter(|it| it.cluster_volume.is_none());
+    let selected = local.filter(|it| selector.matches(&it.name, &it.labels.clone().unwrap_or_default()));
+    selected.map(|it| ObjectName::Volume(it.name)).collect()
+}
+
+/// Checks the principal's permissions, and selects what it may delete.
+fn admit(
+    daemon: &Daemon,
+    principal: &Principal,
+    state: &State,
+    name: &str,
+    request: &RemovalRequest,
+) -> Result<Submission, ApiError> {
+    let verb = if request.services.is_empty() { Verb::Delete } else { Verb::Read };
+    admission::application::require(principal, state, name, verb)?;
+    let services: Vec<&Labels> = application::services(state, name).map(|it| &it.spec.labels).collect();
+    let mut labels = match state.resources().get::<Application>(name) {
+        Some(stored) if services.is_empty() => stored.metadata.labels.clone(),
+        _ => common_labels(&services),
+    };
+    labels.insert(LABEL_STACK.to_owned(), name.to_owned());
+    if services.is_empty() {
+        admission::application::claim(principal, Verb::Delete, name, &mut labels)?;
+    }
+    let may_delete = |kind, name: &str, labels: &Labels| {
+        let spec = DataSpec { name: name.to_owned(), labels: labels.clone(), ..DataSpec::default() };
+        let kind = if kind == Kind::Network { kind } else { kind_of_data(kind, &spec) };
+        principal.may(&Operation::new(Verb::Delete, kind, name, labels))
+    };
+    let access = ownership::selected(state, &labels);
+    let mut submission = Submission::new(state, name, labels, request, may_delete).map_err(refused)?;
+    submission.id = ResourceId::from_random(random()?);
+    for service in submission.spec.services.keys().filter_map(|id| state.service(id)) {
+        admission::resource(&daemon.authorizer, principal, Verb::Delete, &Resource::service(service))?;
+    }
+    // Nodes act later, without the client, so its permissions are turned into names and labels.
+    let selector = |kind, separator: char| {
+        let completed = |prefix: String, access: &Labels| {
+            let mut labels = access.clone();
+            labels.insert(LABEL_PROJECT.to_owned(), name.to_owned());
+            principal.claim(Verb::Delete, kind, &format!("{prefix}*"), &mut labels)?;
+            Ok::<_, ApiError>(Selector { labels, prefix, ..Selector::default() })
+        };
+        // The application's labels choose among the teams of a user, but only where a grant needs them.
+        let needed = |prefix: String| {
+            let plain = completed(prefix.clone(), &Labels::new())?;
+            if plain.labels.len() > 1 { completed(prefix, &access) } else { Ok(plain) }
+        };
+        needed(String::new()).or_else(|_| needed(format!("{name}{separator}")))
+    };
+    if request.volumes != VolumePolicy::Keep {
+        submission.select_volumes(state, request, selector(Kind::Volume, '_')?);
+    }
+    submission.spec.containers = selector(Kind::Container, '-').ok().filter(|_| submission.is_whole);
+    for selector in submission.spec.containers.iter_mut() {
+        selector.labels.insert(LABEL_ONE_OFF.to_owned(), "True".to_owned());
+    }
+    Ok(submission)
+}
+
+pub async fn inspect(
+    daemon: Shared,
+    principal: Principal,
+    InspectRemoval { name }: InspectRemoval,
+) -> Result<RemovalProgress, ApiError> {
+    let state = state(&daemon).await?;
+    let stored = state.resources().get::<Removal>(&name).ok_or_else(|| missing::<Removal>(&name))?;
+    require_for_resource(
+        &principal,
+        Verb::Read,
+        kinds::find(Removal::KIND).map_err(refused)?,
+        stored.metadata,
+    )?;
+    Ok(for_client(&principal, removal::progress(&state, stored)))
+}
+
+/// Hides the names of other teams' services.
+fn for_client(principal: &Principal, progress: RemovalProgress) -> RemovalProgress {
+    let shown = |kept: KeptObject| KeptObject { user: shown_user(principal, kept.user), ..kept };
+    RemovalProgress { kept: progress.kept.into_iter().map(shown).collect(), ..progress }
+}
+
+pub async fn clean_up(
+    daemon: Shared,
+    CleanUpNode { body }: CleanUpNode,
+) -> Result<NodeCleanupResult, ApiError> {
+    // A leader that disconnects must not leave a volume without its record.
+    let cleaned = gantry_task::spawn(async move { clean(&daemon, &body).await }).await;
+    cleaned.map_err(|error| ApiError::internal(format!("failed to clean up: {error}")))?
+}
+
+async fn clean(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<NodeCleanupResult, ApiError> {
+    remove_containers(daemon, cleanup).await?;
+    let (volumes, mut result) = (&daemon.engine.volumes, NodeCleanupResult::default());
+    let Some(selector) = &cleanup.volumes else { return Ok(result) };
+    let (all, _) = volumes.list_all(&Default::default()).await?;
+    for volume in all.into_iter().filter(|it| selector.matches(&it.name, &it.labels)) {
+        let (name, id) = (volume.name.clone(), volumes.id(&volume.name).await.unwrap_or_default());
+        if cleanup
+            .snapshot
+            .as_ref()
+            .is_some_and(|it| it.volumes.get(&name).is_none_or(|known| !known.is_empty() && *known != id))
+        {
+            continue;
+        }
+        let mut user = volumes.check_unused(&name).err().map(|_| "a container".to_owned());
+        if user.is_none() {
+            let users = daemon.cluster.release_volumes(&[name.clone()].into(), Scope::Current).await;
+            user =
+                users.map_err(|error| unknown_users(&format!("remove volume {name}"), &error))?.remove(&name);
+        }
+        if let Some(user) = user {
+            result.kept.insert(KeptObject { object: ObjectName::Volume(name), user });
+        } else {
+            volumes.remove(&name, true).await?;
+            result.removed.insert(ObjectName::Volume(name));
+        }
+    }
+    daemon.cluster.report_volumes().await;
+    Ok(result)
+}
+
+/// Removes the one-off containers, and waits until the containers of the services' tasks are gone.
+async fn remove_containers(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<(), ApiError> {
+    let containers = &daemon.engine.containers;
+    let is_of_task = |it: &ContainerView| {
+        let service = it.spec.program.labels.get(LABEL_SERVICE_ID);
+        service.is_some_and(|service| cleanup.services.iter().any(|id| id.as_str() == service))
+    };
+    let is_one_off = |it: &ContainerView| {
+        cleanup
+            .containers
+            .as_ref()
+            .is_some_and(|selector| selector.matches(&it.name, &it.spec.program.labels))
+            && cleanup.snapshot.as_ref().is_none_or(|snapshot| it.created <= snapshot.taken_at.timestamp())
+    };
+    let begun = Instant::now();
+    for view in containers.list().into_iter().filter(|it| is_of_task(it) || is_one_off(it)) {
+        let exists = || containers.get(view.id.as_str()).is_ok();
+        while is_of_task(&view) && exists() && begun.elapsed() < AGENT_TIMEOUT {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let options = RemoveOptions { force: true, volumes: !is_of_task(&view), link: false };
+        if let Err(error) = containers.remove(view.id.as_str(), options).await
+            && exists()
+        {
+            let cause = gantry_model::error::chain(&error);
+            return Err(ApiError::internal(format!("failed to remove container {}: {cause}", view.name)));
+        }
+    }
+    Ok(())
+}

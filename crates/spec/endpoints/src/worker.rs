@@ -1,0 +1,102 @@
+//! The request that the daemon sends to a deployment worker, as JSON on its standard input.
+//!
+//! Both sides are the same executable, so the format may change in any release.
+
+use gantry_resources::release::ComposeFile;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// What a worker does.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Request {
+    /// Whether the worker keeps the host's files and programs, instead of making its working directory the
+    /// root.
+    pub has_host_access: bool,
+    /// The name of the application or catalog.
+    pub name: String,
+    /// The work to do.
+    pub action: Action,
+}
+
+/// The file name of the API socket in a worker's working directory.
+pub const SOCKET: &str = "api.sock";
+
+/// The work of a worker. It has no `Debug`, because variables may hold the values of secrets.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "Act", rename_all = "lowercase", rename_all_fields = "PascalCase")]
+pub enum Action {
+    /// Deploys a Compose file.
+    Up {
+        /// The file, with its variables.
+        file: ComposeFile,
+        /// Whether to only show what would change.
+        #[serde(default)]
+        dry_run: bool,
+    },
+    /// Tests, builds and deploys a checkout of a Git repository.
+    Checkout(Checkout),
+    /// Deploys a release's specs with the newest images of their tags.
+    Redeploy {
+        /// The number of the release.
+        release: u64,
+    },
+    /// Rolls back to an earlier release.
+    Rollback {
+        /// The number of the release.
+        release: u64,
+    },
+    /// Stops the containers.
+    Stop,
+    /// Starts the stopped containers.
+    Start,
+    /// Replaces the containers one at a time.
+    Restart,
+    /// Removes the application.
+    Down {
+        /// Whether to remove its volumes too.
+        #[serde(default)]
+        volumes: bool,
+    },
+    /// Lists the templates of all catalogs, as one JSON object per line.
+    Templates,
+    /// Installs a template.
+    Install {
+        /// `CATALOG/TEMPLATE`, or the name of a built-in template.
+        source: String,
+        /// The values of its parameters.
+        #[serde(default)]
+        variables: BTreeMap<String, String>,
+    },
+    /// Adds or updates a catalog.
+    Catalog {
+        /// A Git URL, `oci://REFERENCE` or directory.
+        source: String,
+    },
+}
+
+/// A checkout of a Git repository in the worker's root directory.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Checkout {
+    /// The repository and commit, which the release records.
+    pub origin: String,
+    /// The checkout's absolute path.
+    pub root: PathBuf,
+    /// The project's directory, relative to `root`.
+    pub directory: String,
+    /// The variables to use in place of the environment.
+    pub variables: BTreeMap<String, String>,
+    /// Set if the application is a preview.
+    pub preview: Option<Preview>,
+}
+
+/// How a preview is kept apart from production.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Preview {
+    /// The domain of its hostnames. If it is empty, the preview has no routes.
+    pub domain: String,
+    /// Whether the source is a pull request from a fork, and so untrusted.
+    pub is_fork: bool,
+    /// The external secrets, external configs and add-ons that it may use.
+    pub allow: Vec<String>,
+}

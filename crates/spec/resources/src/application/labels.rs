@@ -1,0 +1,45 @@
+//! What a deployed service's spec records about its dependencies and its replica count.
+
+use super::{Condition, Dependencies, Dependency, LABEL_NEEDS, LABEL_SCALE};
+use gantry_model::http_ingress::is_scaled;
+use gantry_model::service::{STOPPED_CONSTRAINT, ServiceMode, ServiceSpec};
+
+/// Reads a deployed service's dependencies from its labels. The labels do not record whether a dependency is
+/// optional, so every dependency is treated as required.
+pub fn stored_dependencies(spec: &ServiceSpec) -> Dependencies {
+    let dependency = |entry: &str| {
+        let mut parts = entry.split(':');
+        let (name, condition) = (parts.next()?, Condition::from_compose(parts.next()?));
+        Some((
+            name.to_owned(),
+            Dependency { condition, optional: false, restart: parts.next() == Some("true") },
+        ))
+    };
+    spec.labels.get(LABEL_NEEDS).iter().flat_map(|label| label.split(',')).filter_map(dependency).collect()
+}
+
+/// Changes a service spec so that the service runs no containers. If the service is replicated and not
+/// autoscaled, sets its replica count to 0. For any other service, adds `STOPPED_CONSTRAINT`, a placement
+/// constraint that no node satisfies.
+pub fn take_containers(spec: &mut ServiceSpec) {
+    let (is_stopped, is_autoscaled) = (spec.is_stopped(), is_scaled(spec));
+    match &mut spec.mode {
+        ServiceMode::Replicated { replicas } if !is_autoscaled => *replicas = 0,
+        _ if is_stopped => {}
+        _ => spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned()),
+    }
+}
+
+/// Reverts [`take_containers`]. The replica count comes from the service's `previous` spec.
+pub fn give_containers(spec: &mut ServiceSpec, previous: Option<&ServiceSpec>) {
+    spec.task_template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+    // An autoscaled service may have 0 replicas without being stopped, and its default minimum depends on
+    // that count.
+    let fallback = u64::from(spec.is_stopped());
+    if let ServiceMode::Replicated { replicas: replicas @ 0 } = &mut spec.mode {
+        *replicas = match previous.map(|previous| previous.mode) {
+            Some(ServiceMode::Replicated { replicas: earlier @ 1.. }) => earlier,
+            _ => spec.labels.get(LABEL_SCALE).and_then(|planned| planned.parse().ok()).unwrap_or(fallback),
+        };
+    }
+}
