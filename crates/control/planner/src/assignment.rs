@@ -327,7 +327,9 @@ impl Assigner {
         let state = &self.state;
         self.networks.entry(id.clone()).or_insert_with(|| {
             self.revisions += 1;
-            SharedNetwork { revision: self.revisions, network: seen(state, id) }
+            // A task on a node that is down can outlive its network, which does not stay in the cache.
+            let revision = if is_gone(state, id) { 0 } else { self.revisions };
+            SharedNetwork { revision, network: seen(state, id) }
         })
     }
 }
