@@ -91,8 +91,13 @@ x-gantry: {url: 'db://app:{password}@db'}";
     assert!(kept.code == 0 && kept.err.contains("network app_default was not removed"), "{kept:?}");
     fixture.up(file);
     assert_eq!((password(), first.len()), (first.clone(), 64));
-    gantry.ok("down -p client");
+    // The client's first release still refers to the URL.
+    let unbound = "name: client\nservices: {web: {image: sample:1}}";
+    gantry.ok(&format!("up -f {}", fixture.write("client.yaml", unbound).display()));
     fixture.done(&["down", "--volumes"]);
+    assert_eq!(gantry.ok("secret ls -q"), "");
+    gantry.ok("down -p client");
+    fixture.done(&["down"]);
     assert_eq!(objects(fixture), "");
     fixture.up(file);
     assert_ne!(password(), first);

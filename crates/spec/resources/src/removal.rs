@@ -178,8 +178,8 @@ pub struct RemovalRequest {
     pub services: Vec<String>,
     /// The volumes to remove too.
     pub volumes: VolumePolicy,
-    /// Volumes to keep in any case, such as those that the Compose file declares as external.
-    pub external_volumes: BTreeSet<String>,
+    /// Objects to keep in any case, such as those that the Compose file declares as external.
+    pub external: BTreeSet<ObjectName>,
     /// Whether to cancel a running deployment instead of failing. A refused request cancels nothing.
     pub replace: bool,
     /// Whether to only report what would be removed.

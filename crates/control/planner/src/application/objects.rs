@@ -38,6 +38,13 @@ pub enum Conflict {
          another name. To use it as it is, declare it with `external: true`"
     )]
     Foreign,
+    /// A secret has the name of a generated one, but the deployment cannot use it as that.
+    #[error(
+        "it already exists, but was not generated for this application with the same access labels. Existing \
+         data may need it. Deploy as the team that it belongs to, or choose another name. To use it as it is, \
+         remove `x-gantry.generate`"
+    )]
+    Generated,
     /// A secret or config has other content.
     #[error("it already exists with different content. Remove it, or choose another name")]
     Content,
@@ -113,7 +120,10 @@ impl Claimant<'_> {
             ownership::owns(&wanted.labels, labels)
                 && (added.is_empty() || self.is_established(labels, is_of_team))
         };
-        if existing.generated != is_generated || is_generated && !is_trusted() {
+        if is_generated && !(existing.generated && is_trusted()) {
+            return Err(Conflict::Generated);
+        }
+        if existing.generated != is_generated {
             return Err(Conflict::Foreign);
         }
         let object = ObjectRef::Secret(existing.id.clone());

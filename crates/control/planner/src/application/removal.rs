@@ -21,24 +21,25 @@ use crate::object::ObjectRef;
 use crate::resource::Typed;
 use crate::state::State;
 use crate::usage::{self, User};
-use crate::write;
+use crate::{volume, write};
 use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ResourceId};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::service::{Service, ServiceSpec};
-use gantry_model::task_volume::{ANONYMOUS_LABEL, LocalVolume};
+use gantry_model::task_volume::ANONYMOUS_LABEL;
 use gantry_rbac::{Kind, Labels};
 use gantry_resources::application::api::ObjectName;
-use gantry_resources::application::{Application, LABEL_PROJECT, is_part_of, service_key};
+use gantry_resources::application::{Application, LABEL_PROJECT, LABEL_SERVICE, is_part_of, service_key};
 use gantry_resources::removal::{
     NodeSnapshot, PendingNode, Removal, RemovalRequest, RemovalStatus, Selector, VolumePolicy,
     first_instance, is_instance,
 };
+use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A removal that has passed admission.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -81,8 +82,15 @@ impl Submission {
         let (is_whole, access) = (request.services.is_empty(), ownership::selected(state, &labels));
         // `docker stack deploy` records no owner, and anyone can set its label.
         let is_own = |kind, owner: &Option<String>, object: &str, labels: &Labels| {
+            let is_external = |it: &ObjectName| match (kind, it) {
+                (Kind::Network, ObjectName::Network(name))
+                | (Kind::Secret, ObjectName::Secret(name))
+                | (Kind::Config, ObjectName::Config(name)) => name == object,
+                _ => false,
+            };
             let is_of_stack = || is_part_of(labels, name) && ownership::selected(state, labels) == access;
             is_whole
+                && !request.external.iter().any(is_external)
                 && owner.as_ref().map_or_else(is_of_stack, |owner| owner == name)
                 && may_delete(kind, object, labels)
         };
@@ -112,7 +120,9 @@ impl Submission {
     pub fn select_volumes(&mut self, state: &State, request: &RemovalRequest, allowed: Selector) {
         let all = super::services(state, &self.spec.application);
         let (removed, others): (Vec<_>, Vec<_>) = all.partition(|it| self.spec.services.contains_key(&it.id));
-        let (mut own, mut except) = (BTreeSet::new(), request.external_volumes.clone());
+        let external = request.external.iter().filter(|it| matches!(it, ObjectName::Volume(_)));
+        let mut except: BTreeSet<String> = external.map(|it| it.parts().1.to_owned()).collect();
+        let mut own = BTreeSet::new();
         for (mount, labels) in removed.iter().flat_map(|it| volume_mounts(&it.spec)) {
             // An external volume may still have the labels that the application once gave it.
             if !labels.contains_key(LABEL_PROJECT) {
@@ -169,17 +179,24 @@ pub fn submit(
     let mut changes =
         services.iter().map(|service| write::removal(service)).collect::<Result<Vec<_>, _>>()?;
     if submission.is_whole {
+        // The tasks of services that were deleted earlier may still hold the volumes.
+        let own = state.tasks().iter().filter(|it| is_part_of(&it.service_labels, name));
+        for task in own.filter(|it| !it.status.state.is_terminal() && state.service(&it.service_id).is_none())
+        {
+            let key = task.service_labels.get(LABEL_SERVICE).unwrap_or(&task.service_name);
+            spec.services.insert(task.service_id.clone(), key.clone());
+        }
         changes.extend(faults::remove_others(state, name, &[]));
         let keys = releases(state, name).into_iter().map(|release| release.raw.key());
         let keys = keys.chain([ResourceKey::new(Application::KIND, name)]);
         changes.extend(keys.map(|key| Change::delete(ObjectRef::Resource(key))));
     }
-    let tasks = services.iter().flat_map(|service| state.tasks_and_calls(&service.id));
+    let tasks = spec.services.keys().flat_map(|id| state.tasks_and_calls(id));
     let with_tasks: BTreeSet<&NodeId> = tasks.map(|task| &task.node_id).collect();
     let is_everywhere = spec.containers.is_some() || spec.volumes.is_some();
     let mut status = RemovalStatus::default();
     for node in state.nodes().iter().filter(|node| is_everywhere || with_tasks.contains(&node.id)) {
-        let snapshot = is_down(node).then(|| snapshot(&spec, node, now));
+        let snapshot = is_down(node).then(|| snapshot(state, &spec, node, now));
         if snapshot.as_ref().is_none_or(|it| !it.volumes.is_empty() || with_tasks.contains(&node.id)) {
             status.nodes.insert(node.id.clone(), PendingNode { snapshot, error: String::new() });
         }
@@ -223,14 +240,17 @@ fn is_down(node: &Node) -> bool {
     node.status.state == NodeState::Down
 }
 
-/// Records the volumes that the removal may delete on a node, from the node's last report.
-fn snapshot(spec: &Removal, node: &Node, now: Timestamp) -> NodeSnapshot {
-    let reported = node.volumes.iter().flat_map(|all| all.iter());
-    let id =
-        |volume: &LocalVolume| if let LocalVolume::Data(id) = volume { id.clone() } else { String::new() };
-    let selected = reported.filter(|(name, _)| spec.may_have_volume(name));
-    let volumes: BTreeMap<_, _> = selected.map(|(name, volume)| (name.clone(), id(volume))).collect();
-    NodeSnapshot { taken_at: now.into(), volumes }
+/// Records the volumes that the removal may delete on a node, from the node's last report. The report has
+/// only hashes, so the names come from the volume records and the services' mounts.
+fn snapshot(state: &State, spec: &Removal, node: &Node, now: Timestamp) -> NodeSnapshot {
+    let recorded = state.resources().all::<Volume>().map(|it| Volume::name_of(&it.metadata.name).to_owned());
+    let names = recorded.chain(spec.mounted.iter().map(|source| first_instance(source)));
+    let selected = names.filter(|name| spec.may_have_volume(name) && volume::reported(node, name).is_some());
+    let with_id = |name: String| {
+        let id = volume::data_id(node, &name).unwrap_or_default().to_owned();
+        (name, id)
+    };
+    NodeSnapshot { taken_at: now.into(), volumes: selected.map(with_id).collect() }
 }
 
 /// Returns the unfinished removals of an application.

@@ -10,6 +10,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
 use gantry_compose::Project;
+use gantry_compose::application::is_generated;
 use gantry_endpoints::applications::{InspectRemoval, RemoveApplication};
 use gantry_resources::application::api::ObjectName;
 use gantry_resources::removal::{
@@ -68,11 +69,10 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         true => IfRunning::Cancel,
         false => IfRunning::Wait,
     };
-    let external = project.iter().flat_map(|project| project.volumes.values()).filter(|it| it.external);
     let request = RemovalRequest {
         services: arguments.services.clone(),
         volumes: if arguments.volumes { VolumePolicy::All } else { VolumePolicy::Keep },
-        external_volumes: external.map(|volume| volume.name.clone()).collect(),
+        external: project.iter().flat_map(external_objects).collect(),
         ..RemovalRequest::default()
     };
     if arguments.dry_run {
@@ -90,6 +90,19 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         remove_images(&project, which == "all", &mut Report::new(is_quiet), context).await?;
     }
     if arguments.services.is_empty() { provider::remove(&project, is_quiet).await } else { Ok(()) }
+}
+
+/// Returns the objects that a project declares as external, although it may once have created them.
+fn external_objects(project: &Project) -> impl Iterator<Item = ObjectName> {
+    let volumes = project.volumes.values().filter(|it| it.external);
+    let networks = project.networks.values().filter(|it| it.external);
+    let secrets = project.secrets.values().filter(|it| it.external && !is_generated(it));
+    let configs = project.configs.values().filter(|it| it.external);
+    volumes
+        .map(|it| ObjectName::Volume(it.name.clone()))
+        .chain(networks.map(|it| ObjectName::Network(it.name.clone())))
+        .chain(secrets.map(|it| ObjectName::Secret(it.name.clone())))
+        .chain(configs.map(|it| ObjectName::Config(it.name.clone())))
 }
 
 /// Starts a removal and follows it. `timeout` overrides the services' stop grace period, in seconds.

@@ -9,6 +9,7 @@ use crate::resource::Typed;
 use crate::state::State;
 use crate::usage::{self, User};
 use gantry_model::id::{NodeId, ResourceId};
+use gantry_model::secret::Secret;
 use gantry_model::task::Task;
 use gantry_resources::application::api::ObjectName;
 use gantry_resources::removal::{
@@ -127,7 +128,7 @@ impl Remover {
                 None => {}
             }
             if is_down(node) {
-                let snapshot = pending.snapshot.get_or_insert_with(|| snapshot(spec, node, step.now));
+                let snapshot = pending.snapshot.get_or_insert_with(|| snapshot(state, spec, node, step.now));
                 return !snapshot.volumes.is_empty() || tasks.contains_key(node_id);
             }
             if !tasks.contains_key(node_id) && failed_at.is_none_or(|at| step.has_passed(at + RETRY_DELAY)) {
@@ -187,24 +188,31 @@ impl Step<'_> {
             let (name, user) = (config.spec.name.clone(), first_user(state, usage::config(state, config)));
             self.settle(status, ObjectRef::Config(config.id.clone()), ObjectName::Config(name), user);
         }
-        let has_data = |status: &RemovalStatus| {
-            status.nodes.values().any(|it| it.snapshot.as_ref().is_none_or(|it| !it.volumes.is_empty()))
-        };
-        spec.secrets.retain(|id| {
-            let Some(secret) = state.secret(id) else { return false };
-            if secret.generated && has_data(status) {
-                return true;
-            }
-            let mut kept = status.kept.iter().map(|it| &it.object);
-            let volume = kept.find(|it| secret.generated && matches!(it, ObjectName::Volume(_)));
+        let user_of = |secret: &Secret| {
+            // A rollback is no reason to keep the password of data that is gone.
+            let counts = |user: &User| !secret.generated || user.is_current() || is_deploying(state, user);
             let cluster_volume = crate::cluster_volume::secret_user(state, secret);
-            let user = first_user(state, usage::secret(state, secret))
-                .or_else(|| volume.map(ToString::to_string))
-                .or_else(|| cluster_volume.map(|it| format!("cluster volume {}", it.metadata.name)));
+            first_user(state, usage::secret(state, secret).filter(counts))
+                .or_else(|| cluster_volume.map(|it| format!("cluster volume {}", it.metadata.name)))
+        };
+        let secrets = std::mem::take(&mut spec.secrets);
+        let (generated, others): (Vec<_>, Vec<_>) =
+            secrets.iter().filter_map(|id| state.secret(id)).partition(|it| it.generated);
+        let mut settle = |status: &mut RemovalStatus, secret: &Secret, user| {
             let name = ObjectName::Secret(secret.spec.name.clone());
-            self.settle(status, ObjectRef::Secret(id.clone()), name, user);
-            false
-        });
+            self.settle(status, ObjectRef::Secret(secret.id.clone()), name, user);
+        };
+        others.into_iter().for_each(|secret| settle(status, secret, user_of(secret)));
+        if status.nodes.values().any(|it| it.snapshot.as_ref().is_none_or(|it| !it.volumes.is_empty())) {
+            spec.secrets.extend(generated.iter().map(|it| it.id.clone()));
+            return;
+        }
+        // The generated secrets stay or go together, because a URL contains the passwords.
+        let kept = status.kept.iter().map(|it| &it.object).find(|it| matches!(it, ObjectName::Volume(_)));
+        let external = spec.volumes.iter().flat_map(|it| &it.except).find(|name| !name.is_empty());
+        let volume = kept.cloned().or_else(|| external.cloned().map(ObjectName::Volume));
+        let user = generated.iter().find_map(|it| user_of(it)).or_else(|| volume.map(|it| it.to_string()));
+        generated.into_iter().for_each(|secret| settle(status, secret, user.clone()));
     }
 
     /// Deletes an object unless it has a user.
@@ -224,14 +232,15 @@ impl Step<'_> {
     }
 }
 
-/// Describes the first user that keeps an object. A release counts while it is being deployed, although its
-/// application may have no service yet.
+/// Describes the first user that keeps an object.
 fn first_user(state: &State, mut users: impl Iterator<Item = User>) -> Option<String> {
-    let is_deploying = |user: &User| {
-        matches!(user, User::Release { application, .. }
-            if crate::application::status(state, application).running().is_some())
-    };
-    users.find(|user| user.prevents_removal(state) || is_deploying(user)).map(|user| user.to_string())
+    users.find(|user| user.prevents_removal(state) || is_deploying(state, user)).map(|user| user.to_string())
+}
+
+/// Returns whether a user is a release that is being deployed, whose application may have no service yet.
+fn is_deploying(state: &State, user: &User) -> bool {
+    matches!(user, User::Release { application, .. }
+        if crate::application::status(state, application).running().is_some())
 }
 
 /// Returns the tasks of the deleted services that have not ended, by node. They include the steps of plans.

@@ -19,7 +19,7 @@ use gantry_model::service::{
     ConfigReference, FileTarget, NetworkAttachmentConfig, SecretReference, ServiceSpec,
 };
 use gantry_model::shared::Shared;
-use gantry_model::task_volume::LocalVolume;
+use gantry_model::task_volume::{LocalVolume, inventory_key};
 use gantry_planner::application::objects::{Claim, Claimant, Conflict};
 use gantry_planner::application::removal::{self, Cleanup, Remover};
 use gantry_planner::application::{self, Deployer, Submission, operations, references};
@@ -347,7 +347,7 @@ fn a_password_is_not_reused_from_a_team_whose_grant_is_gone() {
     cluster.down(VolumePolicy::Keep).unwrap();
     cluster.run(10);
     assert_eq!(cluster.owned(), [PASSWORD]);
-    assert_eq!(cluster.admit(web("", 1), 1).err(), Some(Conflict::Foreign));
+    assert_eq!(cluster.admit(web("", 1), 1).err(), Some(Conflict::Generated));
     assert!(cluster.admit(web("former", 1), 1).is_ok());
 }
 
@@ -384,6 +384,25 @@ fn the_volumes_of_an_add_on_with_clients_are_not_removed() {
 }
 
 #[test]
+fn external_objects_stay_and_an_external_volume_keeps_the_passwords() {
+    let mut cluster = Cluster::new();
+    cluster.up(web("", 1)).unwrap();
+    let external = [ObjectName::Network(NETWORK.into()), ObjectName::Volume("data".into())].into();
+    let request = RemovalRequest { volumes: VolumePolicy::All, external, ..Default::default() };
+    let state = &cluster.world.state;
+    let mut submission =
+        removal::Submission::new(state, NAME, team_labels(""), &request, |_, _, _| true).unwrap();
+    submission.select_volumes(state, &request, Selector::default());
+    submission.id = cluster.world.ids.resource();
+    let name = submission.name();
+    cluster.submit(&Request::Down(submission.into())).unwrap();
+    cluster.run(20);
+    assert_eq!(cluster.owned(), [NETWORK, PASSWORD]);
+    let kept = Vec::from_iter(cluster.progress(&name).kept.into_iter().map(|it| (it.object, it.user)));
+    assert_eq!(kept, [(ObjectName::Secret(PASSWORD.into()), "volume data".to_owned())]);
+}
+
+#[test]
 fn a_removal_that_waits_for_a_node_blocks_only_deployments_of_the_same_data() {
     let mut cluster = Cluster::new();
     let mut spec = ServiceSpec { labels: team_labels(""), ..with_volumes("shop_db", 0, &["shop_data"]) };
@@ -391,7 +410,7 @@ fn a_removal_that_waits_for_a_node_blocks_only_deployments_of_the_same_data() {
     mount.volume_options.get_or_insert_default().labels = labels(&[(LABEL_PROJECT, NAME)]);
     cluster.up(spec.clone()).unwrap();
     let inventory = [("shop_data", "1"), ("other_data", "2")]
-        .map(|(name, id)| (name.into(), LocalVolume::Data(id.into())));
+        .map(|(name, id)| (inventory_key(name), LocalVolume::Data(id.into())));
     cluster.world.change_node(2, |node| {
         node.volumes = Some(Shared::from(std::collections::BTreeMap::from(inventory)))
     });
@@ -418,6 +437,16 @@ fn a_removal_that_waits_for_a_node_blocks_only_deployments_of_the_same_data() {
     cluster.run(2);
     assert_eq!((cluster.progress(&name).state, cluster.owned().len()), (RemovalState::Finished, 0));
     cluster.up(spec).unwrap();
+}
+
+#[test]
+fn a_removal_waits_for_the_tasks_of_services_that_were_deleted_earlier() {
+    let mut cluster = Cluster::new();
+    cluster.up(web("", 1)).unwrap();
+    let id = cluster.world.state.service_named("shop_web").unwrap().id.clone();
+    cluster.world.remove(&id);
+    let name = cluster.down(VolumePolicy::All).unwrap();
+    assert_eq!(cluster.progress(&name).waiting.iter().flat_map(|it| &it.tasks).count(), 2);
 }
 
 #[test]

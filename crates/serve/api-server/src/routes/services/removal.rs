@@ -271,5 +271,14 @@ async fn remove_containers(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<(),
             return Err(ApiError::internal(format!("failed to remove container {}: {cause}", view.name)));
         }
     }
+    // The managers forget an ended task of a service that was deleted earlier before its container is gone.
+    let project = cleanup.containers.as_ref().and_then(|selector| selector.labels.get(LABEL_PROJECT));
+    let has_ended = |it: &ContainerView| {
+        let labels = &it.spec.program.labels;
+        labels.contains_key(LABEL_SERVICE_ID) && labels.get(LABEL_PROJECT) == project && it.state.pid == 0
+    };
+    while project.is_some() && begun.elapsed() < AGENT_TIMEOUT && containers.list().iter().any(has_ended) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
     Ok(())
 }
