@@ -177,6 +177,7 @@ secrets: {{word: {{environment: PATH}}}}",
     let down = format!("node {} is down", nodes.hostname(1));
     let again = cli.fails("down --volumes -p app").err;
     assert!(again.contains(&down) && again.contains("volume app_data"), "{again}");
+    nodes.import_quick_to_stop(3);
     let refused = cli.fails(&format!("up -f {path}")).err;
     assert!(refused.contains("removal of volume app_data waits for node"), "{refused}");
     cli.ok(&format!("up -f {path} --no-deps --scale slow=0 slow"));
