@@ -96,7 +96,7 @@ fn install(it: &Fixture) {
 
     let planted = "secret create --label com.docker.stack.namespace=other other_password -";
     assert_eq!(cli.with_input(planted, b"known").code, 0);
-    assert!(cli.fails("catalog install team/hello other -s GREETING=Hi").err.contains("another team"));
+    assert!(cli.fails("catalog install team/hello other -s GREETING=Hi").err.contains("not generated"));
 
     // An add-on takes the same path.
     assert_eq!(cli.with_input("secret create cache_password -", b"known").code, 0);
@@ -104,7 +104,7 @@ fn install(it: &Fixture) {
     std::fs::write(&file, "chosen").expect("a file");
     let flags =
         format!("--no-deploy --password-file {} --dir {}", file.display(), it.nodes.path("cache").display());
-    assert!(cli.fails(&format!("addon create {flags} valkey cache")).err.contains("another team"));
+    assert!(cli.fails(&format!("addon create {flags} valkey cache")).err.contains("not generated"));
 
     it.user("ada", "--grant administrator");
     let limited = it.user("sue", "--grant viewer --grant create,delete,kind=secret");
