@@ -76,6 +76,7 @@ fn s3_holds_a_backup_behind_a_private_ca(nodes: &Nodes) {
         command.envs(variables.iter().copied());
         on_node(nodes, command)
     };
+    nodes.docker(1).ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));
     let backup = "swarm backup s3://tests/swarm/ä+1=2";
     for (variable, cause) in
         [(("AWS_CA_BUNDLE", ""), "private CA"), (("AWS_SECRET_ACCESS_KEY", "falsch"), "403")]
