@@ -53,7 +53,13 @@ pub fn secrets(project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec
         };
         source.into_specs(project, facts, notes)
     };
-    project.secrets.iter().flat_map(source).collect()
+    // A secret that only builds use goes to the builder, and must not be stored in the cluster.
+    let has = |mounts: &[FileMount], key: &String| mounts.iter().any(|mount| mount.source == *key);
+    let is_for_builds = |key: &String| {
+        let mut builds = project.services.values().filter_map(|service| service.build.as_ref());
+        builds.any(|it| has(&it.secrets, key)) && !project.services.values().any(|it| has(&it.secrets, key))
+    };
+    project.secrets.iter().filter(|(key, _)| !is_for_builds(key)).flat_map(source).collect()
 }
 
 /// Builds the specs of the project's non-external configs.

@@ -404,6 +404,15 @@ fn a_new_content_is_a_new_secret() {
 }
 
 #[test]
+fn a_secret_that_only_a_build_uses_is_neither_read_nor_stored() {
+    let (build, facts) = ("build: {context: ., secrets: [s]}", Facts::default());
+    assert!(made(build, &facts).expect("an application").secrets.is_empty());
+    let facts = Facts { files: [("/secret".to_owned(), file(b"x"))].into(), ..facts };
+    assert!(made(build, &facts).expect("an application").secrets.is_empty());
+    assert_eq!(made(&format!("secrets: [s], {build}"), &facts).expect("an application").secrets.len(), 1);
+}
+
+#[test]
 fn a_directory_is_a_secret_for_each_file_and_may_hold_empty_ones() {
     let files = [("/secret/b/c", "x"), ("/secret/a", ""), ("/secret.old", "no")];
     let files = files.map(|(path, content)| (path.to_owned(), file(content.as_bytes())));
