@@ -18,7 +18,7 @@ const MAX_OUTPUT: usize = 4 << 20;
 /// The number of characters of an error message that are kept. The server chooses part of it.
 const MAX_ERROR_LEN: usize = 500;
 /// The daemon's variables that `git` needs to reach a server.
-const VARIABLES: [&str; 8] = [
+const VARIABLES: [&str; 9] = [
     "PATH",
     "http_proxy",
     "https_proxy",
@@ -27,6 +27,7 @@ const VARIABLES: [&str; 8] = [
     "NO_PROXY",
     "ALL_PROXY",
     "SSL_CERT_FILE",
+    "GIT_SSL_CAINFO",
 ];
 
 /// A failure of `git`.
