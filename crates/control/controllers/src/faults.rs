@@ -89,6 +89,10 @@ impl Controller for FaultController {
     }
 
     fn plan(&mut self, current: &State, inventories: Option<Inventories>, now: Timestamp) -> Step<Round> {
+        let orphans = gantry_planner::application::faults::remove_orphans(current);
+        if !orphans.is_empty() {
+            return Step { changes: orphans, ..Step::polling(Vec::new(), now, POST_KILL_INTERVAL) };
+        }
         let planned = inventories.as_ref().map_or(current, |(state, _)| state);
         let changes = planned.resources().changes(&self.seen, FaultPolicy::KIND).into_iter();
         // The API deletes the records of the faults that it removes itself.

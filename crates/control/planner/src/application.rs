@@ -4,7 +4,7 @@
 //! depends only on the store, so the deployment survives client disconnects and leader changes.
 
 mod deployer;
-mod faults;
+pub mod faults;
 pub mod objects;
 pub mod operations;
 pub mod order;
@@ -116,15 +116,12 @@ pub fn submit(
 ) -> Result<Vec<Change>, ValidationError> {
     let Submission { name, labels, generation, user, ids: [id, release_id], .. } = submission;
     let mut status = status(state, name);
-    if submission.replace {
-        status.cancel(user);
-    }
-    if status.running().is_some()
-        || status.generation() != *generation
+    if !status.accepts(*generation, submission.replace)
         || removal::conflict(state, name, &submission.spec, &submission.objects).is_some()
     {
         return Err(ValidationError::OutOfSequence);
     }
+    status.cancel(user);
     let mut spec = submission.spec.clone();
     if let Some(key) = Some(secret_key(state, name)).filter(|key| !key.0.is_empty()) {
         spec.secret_key = key;

@@ -50,3 +50,16 @@ pub(super) fn remove_others(state: &State, application: &str, wanted: &[FaultSpe
     let obsolete = state.resources().all::<FaultPolicy>().filter(is_obsolete);
     obsolete.map(|it| Change::delete(ObjectRef::Resource(it.raw.key()))).collect()
 }
+
+/// Returns the changes that delete each fault of an application whose target service has been removed. A
+/// later service with the same name may be someone else's.
+pub fn remove_orphans(state: &State) -> Vec<Change> {
+    let is_orphan = |fault: &Typed<'_, FaultPolicy>| {
+        let is_gone = |name: &String| {
+            state.service_named(name).is_none_or(|it| it.created_at > fault.metadata.created_at)
+        };
+        fault.metadata.owner.is_some() && fault.spec.policy.target.services.iter().any(is_gone)
+    };
+    let orphans = state.resources().all::<FaultPolicy>().filter(is_orphan);
+    orphans.map(|it| Change::delete(ObjectRef::Resource(it.raw.key()))).collect()
+}

@@ -25,6 +25,12 @@ impl ApplicationStatus {
         self.deployments.last().filter(|deployment| deployment.state == DeploymentState::Running)
     }
 
+    /// Returns whether a request that was made at `generation` can be carried out. With `replace`, it would
+    /// cancel a running deployment.
+    pub fn accepts(&self, generation: u64, replace: bool) -> bool {
+        self.generation() == generation && (replace || self.running().is_none())
+    }
+
     /// Cancels the running deployment. Returns `false` if no deployment is running.
     ///
     /// Service updates that have already started continue, but no other service is created or updated.
