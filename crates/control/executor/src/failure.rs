@@ -19,6 +19,11 @@ pub(crate) enum Failure {
     Shared { name: String, reason: &'static str },
     #[error("the container name {0} is in use by a container that does not belong to this application")]
     NameInUse(String),
+    #[error(
+        "volume {0} already exists, and belongs to another application. Rename the volume or the application. \
+         To share the data, declare the volume with `external: true`"
+    )]
+    ForeignVolume(String),
     #[error("volume {0} is missing on this node, or was replaced by another volume with the same name")]
     VolumeMissing(String),
     #[error("the container of task {0} no longer exists")]

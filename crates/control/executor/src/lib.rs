@@ -104,7 +104,7 @@ pub use describe::Description;
 pub use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
 pub use init_containers::task_id;
 pub use one_off::OneOffData;
-pub use preflight::Candidate;
+pub use preflight::{Candidate, check_volume_owners, deriving_project};
 pub use run_logs::RunLogs;
 
 /// Builds the create request for a one-off container that uses a service's spec but belongs to no task.

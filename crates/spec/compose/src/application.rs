@@ -20,7 +20,7 @@ pub use addons::is_generated;
 pub use data::{LABEL_KEY, LABEL_PATH};
 pub use diff::diff;
 pub use gantry_resources::application::{
-    LABEL_HASH, LABEL_NEEDS, LABEL_PROJECT, LABEL_SCALE, LABEL_SERVICE, LABEL_STACK,
+    LABEL_HASH, LABEL_NEEDS, LABEL_PROJECT, LABEL_SCALE, LABEL_SERVICE, LABEL_STACK, LABEL_VOLUME,
 };
 pub use network::link_local;
 

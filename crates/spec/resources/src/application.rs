@@ -30,6 +30,8 @@ pub use gantry_model::service::LABEL_STACK;
 pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
 /// Label that holds the project name on containers and volumes. `docker compose` filters by it.
 pub const LABEL_PROJECT: &str = "com.docker.compose.project";
+/// Label that holds a volume's key in its Compose file.
+pub const LABEL_VOLUME: &str = "com.docker.compose.volume";
 /// Label that holds a service's key in its Compose file.
 pub const LABEL_SERVICE: &str = "com.docker.compose.service";
 /// Label that holds the Compose project directory. Only `gantry up` sets it.
@@ -240,6 +242,22 @@ pub fn is_part_of(labels: &BTreeMap<String, String>, application: &str) -> bool 
 /// Returns a service's Compose key, falling back to its name.
 pub fn service_key(spec: &ServiceSpec) -> &str {
     spec.labels.get(LABEL_SERVICE).unwrap_or(&spec.name)
+}
+
+/// An application's name has a character or length that is not allowed.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid application name {0:?}: expected up to 255 letters, digits, dots, dashes and underscores")]
+pub struct InvalidName(String);
+
+/// Validates the name of an application.
+///
+/// # Errors
+///
+/// Fails if the name is empty, too long, or has other characters.
+pub fn check_name(name: &str) -> Result<(), InvalidName> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    let is_valid = (1..=255).contains(&name.len()) && name.bytes().all(is_allowed);
+    if is_valid { Ok(()) } else { Err(InvalidName(name.to_owned())) }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Converts a service's volume, bind, tmpfs and image mounts.
 
-use super::{DIGEST_SUFFIX_LEN, Diagnostics, LABEL_PROJECT, ServiceContext, labels, literal};
+use super::{DIGEST_SUFFIX_LEN, Diagnostics, LABEL_PROJECT, LABEL_VOLUME, ServiceContext, labels, literal};
 use crate::model::{DeployMode, Mount, MountKind, Recursive, Service};
 use gantry_model::container::{
     BindOptions, DriverConfig, ImageOptions, Mount as Wanted, TmpfsOptions, VolumeOptions,
@@ -10,8 +10,6 @@ use gantry_model::service::ServiceSpec;
 use gantry_model::task_volume::{ANONYMOUS_LABEL, is_application_path, is_below};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Label that holds the Compose key of a volume.
-const LABEL_VOLUME: &str = "com.docker.compose.volume";
 /// Template that gives each replica its own volume.
 const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
 

@@ -99,6 +99,8 @@ async fn create_here(
     principal: &Principal,
     Resolved { name, body, data }: Resolved,
 ) -> Result<OneOffCreated, ApiError> {
+    gantry_executor::check_volume_owners(&daemon.engine, &body.service)
+        .map_err(|error| ApiError::conflict(error.to_string()))?;
     let user = admission::build::tenant(principal).id();
     if let Some((user, container)) = user.zip(body.service.task_template.container_spec.as_ref()) {
         daemon.puller.share_with(container, &user).map_err(|error| ApiError::unavailable(chain(&error)))?;

@@ -2,16 +2,17 @@
 //! devices, runtimes and plugins.
 
 use crate::daemon::{Daemon, Shared};
-use gantry_executor::Candidate;
 use gantry_executor::faults::nodes::NodeRequest;
+use gantry_executor::{Candidate, check_volume_owners, deriving_project};
 use gantry_http_server::{ApiError, Json, Reply, stream};
 use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::service::ServiceSpec;
 use gantry_network::parent_of;
 use gantry_planner::constraint::Constraints;
-use gantry_planner::{ClusterNetwork, State, find};
+use gantry_planner::{ClusterNetwork, State, find, volume};
 use http::Method;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +46,7 @@ fn candidate(state: &State, spec: &ServiceSpec) -> Candidate {
         service: spec.clone(),
         containers: containers.map(str::to_owned).collect(),
         parent_links: networks.filter_map(parent).collect(),
+        only_volumes: false,
     }
 }
 
@@ -64,6 +66,7 @@ impl<'a> Preflight<'a> {
     /// Checks that at least one eligible node can run the service's tasks. The local node is checked first,
     /// so the other nodes usually do not need to be queried.
     pub async fn run(&mut self, state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
+        self.check_volumes(state, spec).await?;
         if spec.is_stopped() {
             return Ok(());
         }
@@ -108,15 +111,43 @@ impl<'a> Preflight<'a> {
         }
     }
 
+    /// Checks that no node has one of the service's volumes for another application. Tasks follow their
+    /// volumes, so a node without the volume is no alternative.
+    async fn check_volumes(&mut self, state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
+        check_volume_owners(&self.daemon.engine, spec)
+            .map_err(|error| ApiError::conflict(error.to_string()))?;
+        let mounts =
+            Vec::from_iter(spec.task_template.mounts().iter().filter(|it| deriving_project(it).is_some()));
+        let has_volume =
+            |node: &&Arc<Node>| mounts.iter().any(|it| volume::reported(node, &it.source).is_some());
+        let up = state.nodes().iter().filter(has_volume).filter(|it| it.status.state != NodeState::Down);
+        let others = up.map(|it| &it.id).filter(|id| **id != self.here && !self.silent.contains(id));
+        let others = Vec::from_iter(others.take(MAX_NODES));
+        let candidate = Candidate { service: spec.clone(), only_volumes: true, ..Candidate::default() };
+        let refusal = self.answers(state, &others, &candidate).await.into_values().flatten().next();
+        refusal.map_or(Ok(()), |refusal| Err(ApiError::conflict(refusal)))
+    }
+
     /// Returns a rejection reason if all of `nodes` reject the task.
     async fn ask(&mut self, state: &State, nodes: &[&NodeId], spec: &Candidate) -> Option<String> {
-        let body = serde_json::to_vec(spec).ok()?;
+        let mut answers = self.answers(state, nodes, spec).await;
+        let refusals: Option<Vec<String>> = nodes.iter().map(|id| answers.remove(*id).flatten()).collect();
+        refusals?.into_iter().next()
+    }
+
+    /// Returns the rejection reason, if any, of each node that responds.
+    async fn answers(
+        &mut self,
+        state: &State,
+        nodes: &[&NodeId],
+        spec: &Candidate,
+    ) -> BTreeMap<NodeId, Option<String>> {
+        let body = serde_json::to_vec(spec).unwrap_or_default();
         let bodies = nodes.iter().map(|id| ((*id).clone(), body.clone())).collect();
         let question =
             NodeRequest { method: Method::POST, target: "/gantry/tasks/check", timeout: NODE_TIMEOUT };
-        let (mut answers, _) = question.ask::<Option<String>>(&self.daemon.cluster, state, bodies).await;
+        let (answers, _) = question.ask::<Option<String>>(&self.daemon.cluster, state, bodies).await;
         self.silent.extend(nodes.iter().filter(|id| !answers.contains_key(*id)).map(|id| (*id).clone()));
-        let refusals: Option<Vec<String>> = nodes.iter().map(|id| answers.remove(*id).flatten()).collect();
-        refusals?.into_iter().next()
+        answers
     }
 }
