@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The directories in `crates/`, lowest layer first. A crate may depend on its own layer and on lower ones.
-const LAYERS: &[&str] = &["base", "spec", "node", "image", "control", "serve", "bin"];
+const LAYERS: &[&str] = &["base", "spec", "client", "node", "image", "control", "serve", "bin"];
 
 /// The workspace crates on which each crate may depend. This is stricter than [`LAYERS`]: for example,
 /// `cluster` must not know about containers, and `cli` reaches the daemon only through its API.
@@ -20,6 +20,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-resources", &["model", "rbac"]),
     ("gantry-endpoints", &["model", "api", "rbac", "resources"]),
     ("gantry-rbac", &["model"]),
+    (
+        "gantry-client",
+        &["model", "task", "http-client", "api", "dockerfile", "compose", "resources", "endpoints"],
+    ),
+    ("gantry-deploy", &["model", "api", "dockerfile", "compose", "resources", "endpoints", "client"]),
     ("gantry-plugin", &["model", "http-client", "linux"]),
     ("gantry-runtime", &["model", "linux"]),
     ("gantry-injector", &["model", "linux"]),
@@ -283,6 +288,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "gantry-cli",
         &[
+            "client",
+            "deploy",
             "endpoints",
             "model",
             "http-client",
@@ -296,7 +303,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "resources",
         ],
     ),
-    ("gantry", &["cli", "daemon", "network"]),
+    ("gantry", &["cli", "deploy", "daemon", "network"]),
 ];
 
 /// Crates without a clock, I/O or async code. None of [`IMPURE_WORDS`] may appear in their sources.
@@ -327,6 +334,7 @@ const ERASED_TASKS: &[&str] = &[
     "builder",
     "buildkit",
     "cli",
+    "client",
     "cluster",
     "controllers",
     "daemon",
@@ -435,10 +443,12 @@ fn comments(source: &str) -> Vec<String> {
     problems
 }
 
-/// Returns whether a line of the commands for applications creates or deletes an object other than an image.
+/// Returns whether a line of the client code for applications creates or deletes an object other than an
+/// image.
 fn writes_for_application(shown: &str, code: &str) -> bool {
     let command = shown.strip_prefix("crates/bin/cli/src/command/").unwrap_or_default();
-    ["compose", "catalog", "addon", "deploy"].iter().any(|name| command.starts_with(name))
+    let is_command = ["compose", "catalog", "addon", "deploy"].iter().any(|name| command.starts_with(name));
+    (is_command || shown.starts_with("crates/client/deploy/src/"))
         && ["Call::delete(", "/create\"", "CreateFault", "RemoveFault"].iter().any(|call| code.contains(call))
         && !code.contains("/images/")
 }
@@ -464,6 +474,9 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
         }
         if writes_for_application(shown, code) {
             seen.insert("the managers create and delete an application's objects, not the CLI".to_owned());
+        }
+        if shown.starts_with("crates/client/") && code.contains("println!(") {
+            seen.insert("the client libraries report events, and print nothing".to_owned());
         }
         if API_INDEPENDENT.contains(&krate) && product && code.contains("gantry_api") {
             seen.insert(
@@ -524,6 +537,7 @@ mod tests {
         };
         assert_eq!(count("crates/control/planner/src/a.rs", "use std::fs;"), 1);
         assert_eq!(count("crates/control/cluster/src/a.rs", "use std::fs;"), 0);
+        assert_eq!(count("crates/client/deploy/src/a.rs", "eprintln!(); Call::delete(network);"), 2);
         assert_eq!(count("crates/base/model/src/a.rs", "unsafe {}"), 1);
         assert_eq!(count("crates/base/linux/src/a.rs", "unsafe {}"), 0);
     }

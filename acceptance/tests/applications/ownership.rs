@@ -9,13 +9,21 @@ use acceptance::wait;
 pub const CASES: &[Case<Fixture>] = &[
     case("an object that someone else has created is a conflict, and nothing is created", foreign_objects),
     case("generated passwords go only with the volumes, and not while others use them", passwords),
+    full("a volume that someone else has created is neither taken nor removed", foreign_volumes),
+    full("--exit-code-from leaves running services alone, also if it is refused", exit_condition),
     full("projects share a network with an explicit name", shared_network),
     full("configs that exceed one request are deployed and reloaded", large_configs),
 ];
 
 /// Cases for three managers.
-pub const CLUSTER_CASES: &[Case<Fixture>] =
-    &[full("a removal outlives its client and the leader, and waits for a node that is down", killed)];
+pub const CLUSTER_CASES: &[Case<Fixture>] = &[
+    full("a removal outlives its client and the leader, and waits for a node that is down", killed),
+    full("another application's volume on another node is a conflict", foreign_volume_elsewhere),
+    full("a rollback outlives its client and the leader", |it| killed_during(it, "rollback 1")),
+    full("a restart outlives its client and the leader", |it| killed_during(it, "restart")),
+    full("a start outlives its client and the leader", |it| killed_during(it, "start")),
+    full("a stop outlives its client and the leader", killed_during_stop),
+];
 
 /// Returns the names of the cluster's networks, secrets and configs, and of node 1's volumes.
 fn objects(fixture: &Fixture) -> String {
@@ -103,6 +111,47 @@ x-gantry: {url: 'db://app:{password}@db'}";
     assert_ne!(password(), first);
 }
 
+fn foreign_volumes(fixture: &Fixture) {
+    let file = |key: &str, more: &str| {
+        let text = format!(
+            "services:
+  db: {{image: sample:1, secrets: [password], volumes: ['{key}:/data']}}
+volumes: {{{key}: {{{more}}}}}
+secrets: {{password: {{external: true, name: {key}-password, x-gantry: {{generate: true}}}}}}"
+        );
+        fixture.write("other.yaml", &text).display().to_string()
+    };
+    let gantry = fixture.gantry();
+    gantry.ok(&format!("up -p a -f {}", file("b_data", "")));
+    gantry.ok("down -p a");
+    let before = objects(fixture);
+    let refused = gantry.fails(&format!("up -p a_b -f {}", file("data", ""))).err;
+    assert!(refused.contains("volume a_b_data already exists, and belongs to another"), "{refused}");
+    assert_eq!(objects(fixture), before);
+    let refused = gantry.fails(&format!("compose -p a_b -f {} run --rm -T db true", file("data", ""))).err;
+    assert!(refused.contains("belongs to another application"), "{refused}");
+    gantry.ok("down --volumes -p a_b");
+
+    // A volume that was created by hand keeps its password, also after the services are gone.
+    gantry.ok("volume create h_kept");
+    gantry.ok(&format!("up -p h -f {}", file("kept", "")));
+    gantry.ok("down -p h");
+    assert!(gantry.ok("down --volumes --dry-run -p h").contains("keep   secret kept-password"));
+    gantry.ok("down --volumes -p h");
+    gantry.ok("secret inspect kept-password");
+
+    // An explicit name shares the volume. Its data stays, and so does the password for that data.
+    gantry.ok(&format!("up -p c -f {}", file("data", "name: a_b_data")));
+    let kept = gantry.try_run(["down", "--volumes", "-p", "c"]);
+    let parts =
+        ["a_b_data was not removed because the application did not create it", "data-password was not"];
+    assert!(kept.code == 0 && parts.iter().all(|part| kept.err.contains(part)), "{kept:?}");
+
+    let empty = serde_json::json!({"Services": [], "Volumes": "all"});
+    let error = fixture.nodes.docker(1).call("POST", "gantry/applications/a/down", &empty).unwrap_err();
+    assert!(format!("{error:?}").contains("expected at least one service"), "{error:?}");
+}
+
 fn shared_network(fixture: &Fixture) {
     let file = "services: {web: {image: sample:1, networks: [front]}}\nnetworks: {front: {name: our_proxy}}";
     fixture.up(file);
@@ -136,7 +185,8 @@ fn large_configs(fixture: &Fixture) {
     fixture.up(&file(""));
     assert!(fixture.up(&file("")).contains("nothing has changed"));
     write("b");
-    fixture.done(&["restart"]);
+    let restarted = fixture.compose(&["restart"]);
+    assert!(restarted.code == 0 && restarted.err.contains("has new content from its file"), "{restarted:?}");
     assert_eq!(fixture.exec("web", &["head", "-c1", "/pages/9"]), "b");
     fixture.done(&["down"]);
     assert_eq!(objects(fixture), "");
@@ -189,4 +239,106 @@ secrets: {{word: {{environment: PATH}}}}",
     });
     assert_eq!(cli.ok("service ls --format {{.Name}}"), "app_slow");
     assert!(!cli.ok("network ls -q --filter name=app_default").is_empty());
+}
+
+fn foreign_volume_elsewhere(fixture: &Fixture) {
+    let file = |key: &str, more: &str| {
+        let text = format!(
+            "services: {{db: {{image: sample:1, volumes: ['{key}:/data'], {more}}}}}\nvolumes: {{{key}: {{}}}}"
+        );
+        fixture.write("other.yaml", &text).display().to_string()
+    };
+    let placed =
+        format!("deploy: {{placement: {{constraints: [node.hostname == {}]}}}}", fixture.nodes.hostname(2));
+    fixture.gantry().ok(&format!("up -p a -f {}", file("b_data", &placed)));
+    let refused = fixture.gantry().fails(&format!("up -p a_b -f {}", file("data", ""))).err;
+    assert!(refused.contains("belongs to another application"), "{refused}");
+    assert_eq!(fixture.gantry().ok("resource ls -q application"), "a");
+}
+
+fn exit_condition(fixture: &Fixture) {
+    let file = |port: u16| {
+        format!(
+            "services:\n  db: {{image: sample:1}}\n  test: {{image: sample:1, command: 'true', ports: ['{port}:80'], profiles: [test]}}"
+        )
+    };
+    fixture.up(&file(2377));
+    let before = fixture.gantry().ok("ps -q");
+    let flags = ["--exit-code-from", "test", "test"];
+    assert_eq!([2377, 8080].map(|port| fixture.try_up(&file(port), &flags).code), [1, 0]);
+    assert_eq!(fixture.gantry().ok("ps -q"), before);
+}
+
+/// Deploys `db` and `web` on node 2. `db` becomes healthy while the volume has the file `ready`, and `web`
+/// stops only while it has the file `stop`.
+fn deploy_pair(fixture: &Fixture, version: u32) {
+    let node = fixture.nodes.hostname(2);
+    fixture.up(&format!(
+        "x-common: &common
+  image: sample:1
+  environment: {{VERSION: {version}}}
+  volumes: ['flags:/flags']
+  deploy: {{placement: {{constraints: [node.hostname == {node}]}}}}
+services:
+  db:
+    <<: *common
+    healthcheck: {{test: test -f /flags/ready, interval: 100ms, start_period: 10m, start_interval: 200ms}}
+  web:
+    <<: *common
+    command: sh -c 'trap \"until test -f /flags/stop; do sleep 0.1; done; exit\" TERM; sleep 1000 & wait'
+    stop_signal: SIGTERM
+    stop_grace_period: 10m
+    depends_on: {{db: {{condition: service_healthy}}}}
+volumes: {{flags: {{external: true}}}}"
+    ));
+}
+
+fn set_flags(fixture: &Fixture, command: &str) {
+    fixture.nodes.docker(2).ok(&format!("run --rm -v flags:/flags -w /flags sample:1 {command}"));
+}
+
+/// Starts `command`, and kills the client and the leader once the managers have accepted it. `release` then
+/// lets the deployment go on, and the next leader must finish it.
+fn kill_during(fixture: &Fixture, command: &str, release: &str) {
+    let (nodes, cli) = (&fixture.nodes, fixture.nodes.cli(3));
+    let has_state = |wanted: &str| {
+        let status = nodes.docker(3).get("gantry/applications/app");
+        let state =
+            status.as_ref().ok().and_then(|it| it["Deployments"].as_array()?.last()?["State"].as_str());
+        wait::that(state == Some(wanted), format!("{status:?}"))
+    };
+    assert_eq!(nodes.docker(1).ok("node inspect --format {{.ManagerStatus.Leader}} self"), "true");
+    let client = ChildGuard(vec![cli.spawn(&format!("compose -p app {command}"))]);
+    wait::until("the deployment is accepted", WAIT_TIMEOUT, || has_state("running"));
+    drop(client);
+    nodes.kill_daemon(1);
+    set_flags(fixture, release);
+    wait::until("the next leader finishes the deployment", WAIT_TIMEOUT * 2, || has_state("succeeded"));
+    nodes.start_daemon(1);
+}
+
+fn killed_during(fixture: &Fixture, command: &str) {
+    let docker = fixture.nodes.docker(2);
+    fixture.nodes.import_quick_to_stop(2);
+    set_flags(fixture, "touch ready stop");
+    (1..=2).for_each(|version| deploy_pair(fixture, version));
+    let before = docker.ok("ps -q");
+    if command == "start" {
+        fixture.done(&["stop"]);
+    }
+    set_flags(fixture, "rm ready");
+    kill_during(fixture, command, "touch ready");
+    let version = if command.starts_with("rollback") { "1" } else { "2" };
+    for name in ["app-db-1", "app-web-1"] {
+        assert_eq!(docker.ok_args(&["exec", name, "sh", "-c", "echo $VERSION"]), version);
+        assert!(!before.contains(&docker.ok(&format!("ps -q --filter name={name}$"))), "{name} is not new");
+    }
+}
+
+fn killed_during_stop(fixture: &Fixture) {
+    fixture.nodes.import_quick_to_stop(2);
+    set_flags(fixture, "touch ready");
+    deploy_pair(fixture, 1);
+    kill_during(fixture, "stop", "touch stop");
+    assert_eq!(fixture.nodes.docker(2).ok("ps -q"), "");
 }

@@ -18,6 +18,7 @@ pub const CASES: &[Case<Fixture>] = &[
 
 /// Cases that are also run on three nodes.
 pub const SHARED_CASES: &[Case<Fixture>] = &[
+    full("a build secret is needed only by builds, which a dry run announces", build_secret),
     full("no_cache_filter rebuilds only the named stages", no_cache_filter),
     case("a folder becomes a release, and an earlier one comes back", releases),
     case("a git push deploys", push),
@@ -110,18 +111,8 @@ fn data_in_checkout(bench: &Fixture) {
     git(bench, &["add", "."]);
     git(bench, &["commit", "-qm", "one"]);
     let gantry = bench.gantry().with("XDG_DATA_HOME", bench.nodes.path("home").display().to_string());
-    let deploy = || gantry.fails(&format!("deploy file://{}", bench.nodes.path("app").display())).err;
-    for said in [deploy(), deploy()] {
-        assert!(
-            said.contains("written to /data would be lost") && !said.contains("keeping the checkout"),
-            "{said}"
-        );
-    }
-    // An earlier release allowed this kind of mount.
-    let row = std::fs::File::create(bench.nodes.path("home/gantry/sources/app/row")).expect("a file");
-    row.set_modified(std::time::SystemTime::now()).expect("a later time than that of the clone");
-    assert!(deploy().contains("keeping the checkout"));
-    assert!(bench.nodes.path("home/gantry/sources/app/row").exists());
+    let said = gantry.fails(&format!("deploy file://{}", bench.nodes.path("app").display())).err;
+    assert!(said.contains("written to /data would be lost"), "{said}");
 }
 
 fn repository(bench: &Fixture) {
@@ -348,6 +339,20 @@ fn rules(bench: &Fixture) {
     reads("/list", "three");
     watching.kill().unwrap_or_else(|e| panic!("stop watching: {e}"));
     let _ended = wait::finish(&mut watching);
+}
+
+fn build_secret(fixture: &Fixture) {
+    fixture.write(".env", "TOKEN=sesame");
+    fixture.write(
+        "Dockerfile",
+        "FROM sample:1\nRUN --mount=type=secret,id=token grep sesame /run/secrets/token",
+    );
+    fixture.up(
+        "services: {web: {build: {context: ., secrets: [token]}}}\nsecrets: {token: {environment: TOKEN}}",
+    );
+    fixture.write(".env", "");
+    assert_eq!(fixture.done(&["up", "--dry-run"]).trim(), "keep   service web");
+    assert!(fixture.done(&["up", "--dry-run", "--build"]).contains("build  image app-web"));
 }
 
 fn no_cache_filter(fixture: &Fixture) {

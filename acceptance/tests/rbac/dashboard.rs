@@ -197,6 +197,8 @@ fn the_dashboards_old_passwords_need_a_user(site: &Fixture) {
 }
 
 fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
+    const FAILED: &str = r#"{"Type":"failed","#;
+    const SUCCEEDED: &str = r#"{"Type":"succeeded"}"#;
     site.token("paula", "deployer,label=team=a");
     let web = WebClient::new(site, 1, "127.0.1.5");
     let (paula, admin) = (web.as_user("paula"), web.as_user("admin"));
@@ -224,17 +226,17 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
     ];
     for (file, reason) in &of_host {
         for who in [&paula, &admin] {
-            has(&deploy(who, file), &[reason, "exit status 1"]);
+            has(&deploy(who, file), &[reason, FAILED]);
         }
     }
     for (file, reason) in [
         (service("privileged: true"), "the permission use,kind=privileged"),
         (service(&format!("volumes: ['/etc:/host'], {placed}")), "the permission use,kind=host-mount"),
     ] {
-        has(&deploy(&paula, &file), &[reason, "exit status 1"]);
+        has(&deploy(&paula, &file), &[reason, FAILED]);
     }
     assert_eq!(site.docker(1).ok("service ls -q"), "");
-    has(&deploy(&paula, &service("")), &["exit status 0"]);
+    has(&deploy(&paula, &service("")), &[SUCCEEDED]);
     let spec = || site.docker(1).ok("service inspect shop_web");
     has(&spec(), &[r#""team": "a""#]);
 
@@ -246,7 +248,7 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
         service("volumes: ['/etc:/host'], deploy: {labels: {team: a}}").into();
     answers(&paula.dashboard("POST", "/api/here/gantry/applications/shop/deploy", &request), 202, "");
     let redeploy = json!({"Name": "shop", "Act": "redeploy", "Release": 2});
-    has(&admin.dashboard("POST", "/deploy", &redeploy).body, &["exit status 0"]);
+    has(&admin.dashboard("POST", "/deploy", &redeploy).body, &[SUCCEEDED]);
     has(&spec(), &["admitted", r#""team": "a""#]);
     assert!(!spec().contains("/host"), "{}", spec());
 }

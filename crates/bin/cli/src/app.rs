@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::command::{Command, playground, status};
+use crate::console::{self, Console, build::Mode};
 use crate::context::Context;
 use crate::endpoint::{self, EndpointOptions};
 use crate::error::{Error, Result};
@@ -119,7 +120,14 @@ impl GlobalFlags {
             Some(node) => client.on_node(node),
             None => client,
         };
-        Ok(Context { client: Arc::new(client), config_dir: choice.config_dir, name })
+        let frontend = Arc::new(Console::new(Mode::parse(None).unwrap_or(Mode::Plain)));
+        Ok(Context {
+            client: Arc::new(client),
+            config_dir: choice.config_dir,
+            name,
+            frontend,
+            is_quiet: false,
+        })
     }
 
     /// Parses only the global flags that precede the subcommand. This also works for subcommands that are not
@@ -173,7 +181,7 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
         Err(error) => {
             // Monitoring systems would interpret the usual exit status 1 as a mere warning.
             let error = if name == "status" { error.with_status(status::EXIT_UNKNOWN) } else { error };
-            if !crate::command::compose::json_progress::report_error(&error) {
+            if !console::json::report_error(&error) {
                 report_error(&error, &name);
             }
             error.exit_status()

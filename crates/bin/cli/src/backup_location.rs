@@ -60,7 +60,12 @@ impl BackupLocation {
             BackupLocation::File(path) => unless_stopped(write_file(backup, path)).await,
             BackupLocation::S3(address) => {
                 let (key, runtime) = (address.key().to_owned(), tokio::runtime::Handle::current());
-                let mut writer = Writer::new(&Bucket::open(address)?, key, std::env::temp_dir(), runtime);
+                let mut writer = Writer::new(
+                    &Bucket::open(address).map_err(s3_error)?,
+                    key,
+                    std::env::temp_dir(),
+                    runtime,
+                );
                 let written = unless_stopped(upload(backup, &mut writer)).await;
                 writer.abort().await;
                 written
@@ -80,8 +85,8 @@ impl BackupLocation {
                 Ok(Box::pin(file.map_err(Error::io(format!("open the backup {self}")))?))
             }
             BackupLocation::S3(address) => {
-                let bucket = Bucket::open(address)?;
-                let object = bucket.head(address.key()).await?;
+                let bucket = Bucket::open(address).map_err(s3_error)?;
+                let object = bucket.head(address.key()).await.map_err(s3_error)?;
                 let object = object.ok_or_else(|| Error::invalid(format!("backup {self} not found")))?;
                 let pieces = bucket.read(address.key(), 0..object.size).map_err(io::Error::other).boxed();
                 // Request bodies must be `Sync`.
@@ -133,13 +138,17 @@ async fn upload(mut backup: impl AsyncRead + Unpin, writer: &mut Writer) -> Resu
     loop {
         let count = backup.read(&mut buffer).await.map_err(Error::io("receive the backup"))?;
         if count == 0 {
-            return Ok(writer.finish().await?);
+            return writer.finish().await.map_err(s3_error);
         }
         let mut rest = &buffer[..count];
         while !rest.is_empty() {
-            rest = &rest[writer.write(rest).await?..];
+            rest = &rest[writer.write(rest).await.map_err(s3_error)?..];
         }
     }
+}
+
+fn s3_error(error: impl std::error::Error + Send + Sync + 'static) -> Error {
+    Error::Library(Box::new(error))
 }
 
 #[cfg(test)]

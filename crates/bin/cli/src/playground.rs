@@ -145,7 +145,7 @@ pub enum Error {
 
 impl From<Error> for crate::error::Error {
     fn from(error: Error) -> Self {
-        Self::Playground(Box::new(error))
+        Self::Library(Box::new(error))
     }
 }
 

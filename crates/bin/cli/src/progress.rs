@@ -1,7 +1,7 @@
 //! Progress display for pulls, pushes and volume moves. Draws bars on a terminal and prints plain lines when
 //! output is redirected.
 
-use crate::client::frames::Documents;
+use crate::client::frames::{Documents, error_of};
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
@@ -42,13 +42,6 @@ pub async fn follow(
     Ok(())
 }
 
-/// Returns the error text of a stream message, if it has one.
-pub fn error_of(message: &Value) -> Option<String> {
-    let text =
-        [message.text("errorDetail.message"), message.text("error")].into_iter().find(|t| !t.is_empty());
-    text.map(str::to_owned)
-}
-
 /// A progress display with one line per object.
 pub struct View {
     show: ProgressOutput,
@@ -68,7 +61,8 @@ impl View {
         Self { show, bars: terminal.then(MultiProgress::new), by_id: HashMap::new(), told: HashMap::new() }
     }
 
-    fn take(&mut self, message: &Value) {
+    /// Shows a progress message of the Engine API.
+    pub fn take(&mut self, message: &Value) {
         if self.show == ProgressOutput::Nothing {
             return;
         }
@@ -149,14 +143,6 @@ fn is_pull_heading(status: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn errors_in_the_stream_are_found() {
-        assert_eq!(error_of(&json!({"errorDetail": {"message": "a"}, "error": "b"})), Some("a".into()));
-        assert_eq!(error_of(&json!({"error": "b"})), Some("b".into()));
-        assert_eq!(error_of(&json!({"status": "ok"})), None);
-    }
 
     #[test]
     fn control_characters_do_not_reach_the_terminal() {

@@ -6,32 +6,10 @@ pub mod mount;
 pub mod network;
 pub mod port;
 
+pub use gantry_client::csv::fields;
+
 use crate::error::{Error, Result};
 use std::collections::BTreeMap;
-
-/// Splits one line of CSV, where a field may be quoted.
-pub fn fields(text: &str) -> Result<Vec<String>> {
-    let mut fields = vec![String::new()];
-    let mut chars = text.chars().peekable();
-    let mut quoted = false;
-    while let Some(c) = chars.next() {
-        let last = fields.len() - 1;
-        match c {
-            '"' if quoted && chars.peek() == Some(&'"') => {
-                chars.next();
-                fields[last].push('"');
-            }
-            '"' if quoted => quoted = false,
-            '"' if fields[last].is_empty() => quoted = true,
-            ',' if !quoted => fields.push(String::new()),
-            c => fields[last].push(c),
-        }
-    }
-    if quoted {
-        return Err(Error::invalid(format!("unterminated quote in {text:?}")));
-    }
-    Ok(fields)
-}
 
 /// Splits `text` into words using shell quoting and backslash rules, without expansion.
 pub fn words(text: &str) -> Result<Vec<String>> {
@@ -93,13 +71,6 @@ pub fn boolean(what: &str, text: &str) -> Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn csv_fields_may_be_quoted() {
-        assert_eq!(fields(r#"a=1,"b=2,3",c"#).unwrap(), ["a=1", "b=2,3", "c"]);
-        assert_eq!(fields(r#""x ""y""""#).unwrap(), [r#"x "y""#]);
-        assert!(fields("\"a").is_err());
-    }
 
     #[test]
     fn words_are_split_as_a_shell_does() {

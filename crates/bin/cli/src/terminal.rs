@@ -73,6 +73,11 @@ pub async fn interrupted() -> Error {
     }
 }
 
+/// Returns the detach keys from a flag, or else from the user's configuration.
+pub fn configured_detach_keys(given: Option<&str>, context: &crate::context::Context) -> Result<Vec<u8>> {
+    detach_keys(given.or(context.config()?.setting("detachKeys")).unwrap_or("ctrl-p,ctrl-q"))
+}
+
 /// Parses a detach key sequence, such as `ctrl-p,ctrl-q` or `a,b`, into the bytes that those keys send.
 pub fn detach_keys(text: &str) -> Result<Vec<u8>> {
     let bad = |key: &str| {

@@ -29,7 +29,7 @@ fn main() -> ExitCode {
         Some("injector") => gantry_daemon::injector(),
         Some("keeper") => gantry_daemon::rootless::pause::main(args.into_iter().skip(2)),
         Some("worker") => match gantry_daemon::enter_jail() {
-            Ok(request) => gantry_cli::worker::run(request),
+            Ok(request) => gantry_deploy::worker::run(request),
             Err(error) => {
                 eprintln!("gantry: failed to start the deployment worker: {error}");
                 ExitCode::FAILURE

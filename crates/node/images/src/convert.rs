@@ -26,8 +26,6 @@ const DOCKER_FOREIGN_LAYER: &str = "application/vnd.docker.image.rootfs.foreign.
 /// The layer compression that the reader of an image accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LayerFormat {
-    /// Anything, because the reader is Gantry. The image is not converted.
-    Stored,
     /// All layers are uncompressed, or all are compressed with gzip.
     Uniform,
     /// Each layer is compressed with gzip or zstd.
@@ -40,7 +38,6 @@ impl LayerFormat {
     fn accepts(self, layers: &[Compression]) -> bool {
         let only = |allowed: &[Compression]| layers.iter().all(|layer| allowed.contains(layer));
         match self {
-            LayerFormat::Stored => true,
             LayerFormat::Uniform => only(&[Compression::None]) || only(&[Compression::Gzip]),
             LayerFormat::Compressed => only(&[Compression::Gzip, Compression::Zstd]),
             LayerFormat::Gzip => only(&[Compression::Gzip]),
@@ -58,9 +55,6 @@ impl Store {
         format: LayerFormat,
         lease: &Lease,
     ) -> Result<ImageRecord> {
-        if format == LayerFormat::Stored {
-            return Ok(record);
-        }
         let found =
             record.layers.iter().map(|layer| self.compression_of(layer)).collect::<Result<Vec<_>>>()?;
         let is_accepted = format.accepts(&found);

@@ -173,24 +173,6 @@ impl Store {
         Ok(self.rootfs_of(container, &record.chain))
     }
 
-    /// Returns a container's image layer directories, topmost first.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`Error::NoRootfs`] if the container has no root file system.
-    pub fn rootfs_lowers(&self, container: &str) -> Result<Vec<PathBuf>> {
-        Ok(self.lowers(&self.container_record(container)?.chain))
-    }
-
-    /// Returns the image that a container was created from, which may no longer exist.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`Error::NoRootfs`] if the container has no root file system.
-    pub fn container_image(&self, container: &str) -> Result<ImageId> {
-        Ok(self.container_record(container)?.image)
-    }
-
     /// Returns the IDs of all containers that have a root file system.
     pub fn rootfs_containers(&self) -> Vec<String> {
         self.catalog.read().containers.keys().cloned().collect()

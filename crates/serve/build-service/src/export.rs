@@ -18,7 +18,7 @@ use gantry_images::oci::Descriptor;
 use gantry_images::pack::{Branch, pack_branches};
 use gantry_images::save::in_chunks;
 use gantry_linux::root::Root;
-use gantry_model::digest::Digest;
+use gantry_model::digest::{Digest, ImageId};
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::io;
@@ -26,6 +26,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+
+impl BuildEnv {
+    /// Streams the files of an image as a tar archive. Errors are sent through the stream.
+    pub fn rootfs_archive(&self, image: ImageId) -> mpsc::Receiver<io::Result<Bytes>> {
+        let (builder, images) = (self.builder.clone(), Arc::clone(&self.images));
+        in_chunks(move |out| {
+            let layers = images.layers_of(&image).map_err(io::Error::other)?;
+            let mounted = builder.show(&layers).map_err(io::Error::other)?;
+            let root = Root::open(mounted.path()).map_err(io::Error::other)?;
+            pack_branches(&[Branch { root: &root, dir: PathBuf::new(), time: None }], out)
+                .map_err(io::Error::other)
+        })
+    }
+}
 
 /// The export phase of one build.
 pub(crate) struct Export<'a> {

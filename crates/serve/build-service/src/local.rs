@@ -200,7 +200,7 @@ async fn run(
     ignored::warn(&order, options, &journal);
     let targets = remote_cache::targets(&order.cache_to)?;
     let to_push: Vec<&Reference> =
-        names.iter().filter(|name| inputs.request.pushes(&name.to_string())).collect();
+        names.iter().filter(|name| inputs.request.push.contains(&name.to_string())).collect();
     to_push.iter().try_for_each(|name| remote_cache::check_no_overlap(&targets, name))?;
     let mut images = Vec::new();
     for platform in platforms(options) {

@@ -1,33 +1,29 @@
 //! `POST /deploy`: deploys, previews, rolls back, stops, starts, restarts or removes an application.
 //!
-//! The node runs a worker on behalf of the user and streams its output.
+//! The node runs a worker on behalf of the user and streams its events.
 
 use crate::{Session, Site};
 use axum::Extension;
 use axum::extract::State;
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::stream::{BoxStream, StreamExt};
 use gantry_auth::Principal;
-use gantry_endpoints::worker::Action;
+use gantry_endpoints::worker::{Action, Event};
 use gantry_http_server::{ApiError, Json, Reply, stream};
-use gantry_model::container::check_name;
 use gantry_rbac::{Kind, Verb};
+use gantry_resources::application::check_name;
 use gantry_worker::{Jail, secrets};
 use http::StatusCode;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::io;
-use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::io::AsyncRead;
-use tokio::process::Child;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::io::ReaderStream;
 
-/// The number of output chunks to buffer for the browser.
+/// The number of events to buffer for the browser.
 const OUTPUT_QUEUE_SIZE: usize = 64;
 /// How long to wait for a stalled browser before discarding the output.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,7 +58,7 @@ pub async fn schema() -> axum::Json<Value> {
     axum::Json(schema)
 }
 
-/// Runs the worker and streams its output, followed by its exit status.
+/// Runs the worker and streams its events.
 pub async fn deploy(
     State(Site { dashboard, .. }): State<Site>,
     Extension(session): Extension<Session>,
@@ -81,22 +77,20 @@ pub async fn deploy(
     let jail = Jail::open(&dashboard.run_root, &dashboard.api, principal);
     let jail = jail.map_err(failed("failed to create the worker's directory"))?;
     let is_preview = matches!(request.action, Action::Up { dry_run: true, .. });
-    let child = jail.command(&request.name, request.action, credentials).and_then(|mut command| {
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(is_preview).spawn()
-    });
-    let child = child.map_err(failed("failed to run the worker"))?;
+    let events =
+        jail.spawn(&request.name, request.action, credentials).map_err(failed("failed to run the worker"))?;
     let (listener, output) = mpsc::channel(OUTPUT_QUEUE_SIZE);
     gantry_task::spawn(async move {
         let browser = listener.clone();
         // Everything but a preview keeps running if the browser disconnects.
         tokio::select! {
             () = browser.closed(), if is_preview => {}
-            () = forward_output(child, listener) => {}
+            () = forward(events, listener) => {}
         }
         drop((jail, permit));
     });
     let over = Box::pin(async move { dashboard.access.over(&dashboard, &session).await });
-    Ok(stream::chunks("text/plain; charset=utf-8", ReceiverStream::new(output).take_until(over)))
+    Ok(stream::chunks("application/x-ndjson", ReceiverStream::new(output).take_until(over)))
 }
 
 fn failed(operation: &str) -> impl FnOnce(io::Error) -> ApiError {
@@ -149,29 +143,13 @@ fn admit(principal: &Principal, request: &DeployRequest) -> Result<Option<Arc<st
     Ok(Some(name))
 }
 
-/// Forwards the command's output, followed by its exit status.
-///
-/// The output is drained even if the browser disconnects or stalls, because a closed pipe would kill the
-/// command midway.
-async fn forward_output(mut child: Child, listener: mpsc::Sender<io::Result<Bytes>>) {
-    let mut listener = Some(listener);
-    let mut words = futures_util::stream::select(read(child.stdout.take()), read(child.stderr.take()));
-    while let Some(piece) = words.next().await {
-        let Some(open) = &listener else { continue };
-        if open.send_timeout(piece, SEND_TIMEOUT).await.is_err() {
-            listener = None;
+/// Sends each event as a line of JSON. The worker goes on if the browser disconnects or stalls.
+async fn forward(mut events: BoxStream<'_, Event>, sender: mpsc::Sender<io::Result<Bytes>>) {
+    let mut sender = Some(sender);
+    while let Some(event) = events.next().await {
+        let Some(open) = &sender else { continue };
+        if open.send_timeout(Ok(format!("{}\n", json!(event)).into()), SEND_TIMEOUT).await.is_err() {
+            sender = None;
         }
     }
-    let end = child.wait().await;
-    if let Some(listener) = listener {
-        let status = |end: ExitStatus| Bytes::from(format!("exit status {}\n", end.code().unwrap_or(-1)));
-        // The browser may have just disconnected.
-        drop(listener.send(end.map(status)).await);
-    }
-}
-
-fn read(
-    output: Option<impl AsyncRead + Send + Unpin>,
-) -> impl futures_util::Stream<Item = io::Result<Bytes>> + Send {
-    futures_util::stream::iter(output.map(ReaderStream::new)).flatten()
 }

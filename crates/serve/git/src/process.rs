@@ -23,7 +23,7 @@ impl Tail {
         String::from_utf8_lossy(&self.bytes.lock()).into_owned()
     }
 
-    fn push(&self, chunk: &[u8]) {
+    pub fn push(&self, chunk: &[u8]) {
         let mut bytes = self.bytes.lock();
         bytes.extend_from_slice(chunk);
         let excess = bytes.len().saturating_sub(self.limit);
@@ -41,8 +41,8 @@ impl Tail {
     }
 }
 
-/// Runs `command`, and returns whether it succeeded. The two buffers may be the same. The program is killed,
-/// and counts as failed, after `timeout`. It is also killed if the future is dropped.
+/// Runs `command`, and returns whether it succeeded. The program is killed, and counts as failed, after
+/// `timeout`. It is also killed if the future is dropped.
 pub async fn run(command: &mut Command, timeout: Duration, stdout: &Tail, stderr: &Tail) -> io::Result<bool> {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn()?;

@@ -3,12 +3,13 @@
 //! Each step is recorded in the status before and after it runs, so that the next leader can repeat it.
 
 use super::environments::{self, Action, BRANCH, Heads};
-use super::process::{self, Tail};
+use super::process::Tail;
 use super::provider::{Api, ProviderError};
 use super::remote::{GitError, Remote};
+use futures_util::stream::{BoxStream, StreamExt};
 use gantry_auth::{AuditEvent, Authorizer, Principal, Source};
 use gantry_cluster::Cluster;
-use gantry_endpoints::worker::{self, Checkout, Preview};
+use gantry_endpoints::worker::{self, Checkout, Event, Preview};
 use gantry_http_server::ApiError;
 use gantry_model::error::chain;
 use gantry_model::id::ResourceId;
@@ -283,9 +284,9 @@ impl Sync<'_> {
         }
 
         let action = worker::Action::Checkout(self.checkout(spec, &environment));
-        let (mut command, output) = (jail.command(&name, action, credentials)?, Tail::new(MAX_LOG));
+        let (events, output) = (jail.spawn(&name, action, credentials)?, Tail::new(MAX_LOG));
         let is_success = tokio::select! {
-            finished = process::run(&mut command, DEPLOY_TIMEOUT, &output, &output) => finished?,
+            is_success = follow(events, &output) => is_success,
             never = self.publish_log(&name, &output) => match never {},
         };
 
@@ -331,9 +332,9 @@ impl Sync<'_> {
 
     async fn remove(&self, principal: &Principal, name: String) -> Result<()> {
         let jail = self.jail(principal)?;
-        let mut command = jail.command(&name, worker::Action::Down { volumes: true }, None)?;
+        let events = jail.spawn(&name, worker::Action::Down { volumes: true }, None)?;
         let output = Tail::new(MAX_LOG);
-        if !process::run(&mut command, DEPLOY_TIMEOUT, &output, &output).await? {
+        if !follow(events, &output).await {
             return Err(SyncError::Remove { name, output: output.text().trim().to_owned() });
         }
         let forget = |it: &mut Environment| {
@@ -342,6 +343,23 @@ impl Sync<'_> {
         };
         self.update_environment(&name, forget).await
     }
+}
+
+/// Writes a worker's events to `log`, and returns whether it succeeded within [`DEPLOY_TIMEOUT`].
+async fn follow(mut events: BoxStream<'_, Event>, log: &Tail) -> bool {
+    let deadline = tokio::time::Instant::now() + DEPLOY_TIMEOUT;
+    let error = loop {
+        match tokio::time::timeout_at(deadline, events.next()).await {
+            Ok(Some(Event::Log(text))) => log.push(text.as_bytes()),
+            Ok(Some(Event::Warning(text))) => log.push(format!("WARNING: {text}\n").as_bytes()),
+            Ok(Some(Event::Template(_))) => {}
+            Ok(Some(Event::Succeeded)) => return true,
+            Ok(Some(Event::Failed(error))) => break error,
+            Ok(None) | Err(_) => break format!("timed out after {} seconds", DEPLOY_TIMEOUT.as_secs()),
+        }
+    };
+    log.push(format!("{error}\n").as_bytes());
+    false
 }
 
 /// Returns the permission to make the daemon fetch from any address, as for a build from a Git URL.

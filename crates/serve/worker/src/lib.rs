@@ -9,8 +9,9 @@
 
 pub mod secrets;
 
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use gantry_auth::{Authorizer, Principal, forwarded_identity};
-use gantry_endpoints::worker::{Action, Request, SOCKET};
+use gantry_endpoints::worker::{Action, Event, Request, SOCKET};
 use gantry_http_server::ApiError;
 use rustix::thread::{CapabilitySet, CapabilitySets};
 use std::fs::{File, Permissions};
@@ -18,11 +19,14 @@ use std::io::{self, Seek, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::sync::Arc;
 use tempfile::TempDir;
+use tokio::io::AsyncRead;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
+use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::task::AbortOnDropHandle;
 
 /// The directory in which the worker creates temporary files.
@@ -93,13 +97,19 @@ impl Jail {
         std::fs::create_dir(&path).map(|()| path)
     }
 
-    /// Returns the command that runs a worker for the application or catalog `name`. `credentials` are those
-    /// that [`secrets::auth_config`] returns.
+    /// Starts a worker for the application or catalog `name`, and returns its events. `credentials` are those
+    /// that [`secrets::auth_config`] returns. Dropping the stream kills the worker.
     ///
     /// # Errors
     ///
-    /// Fails if the request or the worker's temporary directory cannot be written.
-    pub fn command(&self, name: &str, action: Action, credentials: Option<String>) -> io::Result<Command> {
+    /// Fails if the request or the worker's temporary directory cannot be written, or the worker cannot
+    /// start.
+    pub fn spawn(
+        &self,
+        name: &str,
+        action: Action,
+        credentials: Option<String>,
+    ) -> io::Result<BoxStream<'static, Event>> {
         if matches!(action, Action::Install { .. } | Action::Checkout(_)) {
             self.create_dir(TMP)?;
         }
@@ -115,8 +125,32 @@ impl Jail {
         command.arg("worker").stdin(input).current_dir(self.dir.path()).env_clear().env("GANTRY_REMOTE", "1");
         command.envs(credentials.map(|it| (secrets::AUTH_CONFIG, it)));
         command.envs(std::env::var_os("PATH").filter(|_| has_host_access).map(|path| ("PATH", path)));
-        Ok(command)
+        Ok(events(command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?))
     }
+}
+
+/// Reads a worker's events. Any other output, such as a panic message, becomes log text. The result comes
+/// last, and a worker that ends without one has failed.
+fn events(mut child: Child) -> BoxStream<'static, Event> {
+    fn lines(output: Option<impl AsyncRead>) -> impl Stream<Item = String> {
+        let framed = stream::iter(output.map(|output| FramedRead::new(output, LinesCodec::new())));
+        framed.flatten().filter_map(async |line| line.ok())
+    }
+    let parse = |line: String| serde_json::from_str(&line).unwrap_or_else(|_| Event::Log(line + "\n"));
+    let others = lines(child.stderr.take()).map(|line| Event::Log(line + "\n"));
+    let output = stream::select(lines(child.stdout.take()).map(parse), others).boxed();
+    let next = stream::unfold(Some((child, output)), |state| async move {
+        let (mut child, mut output) = state?;
+        match output.next().await {
+            Some(result @ (Event::Succeeded | Event::Failed(_))) => Some((result, None)),
+            Some(event) => Some((event, Some((child, output)))),
+            None => {
+                let status = child.wait().await.map_or_else(|error| error.to_string(), |it| it.to_string());
+                Some((Event::Failed(format!("the worker ended without a result: {status}")), None))
+            }
+        }
+    });
+    next.boxed()
 }
 
 async fn forward(api: LocalApi, principal: Principal, mut client: UnixStream) {
@@ -149,4 +183,26 @@ pub fn enter() -> io::Result<Request> {
         CapabilitySets { effective: none, permitted: none, inheritable: none },
     )?;
     Ok(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn events_of(script: &str) -> Vec<Event> {
+        let child =
+            Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        events(child.unwrap()).collect().await
+    }
+
+    #[tokio::test]
+    async fn only_an_event_on_standard_output_is_a_result() {
+        let succeeded = serde_json::to_string(&Event::Succeeded).unwrap();
+        assert_eq!(events_of(&format!("echo '{succeeded}'")).await, [Event::Succeeded]);
+        let failed = Event::Failed("the worker ended without a result: exit status: 0".to_owned());
+        assert_eq!(
+            events_of(&format!("echo '{succeeded}' >&2")).await,
+            [Event::Log(succeeded + "\n"), failed]
+        );
+    }
 }

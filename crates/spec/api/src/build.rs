@@ -41,21 +41,12 @@ pub struct BuildBody {
     pub entitlements: Vec<String>,
     /// Names for the image.
     pub names: Vec<String>,
-    /// Whether to push the image under all its names.
-    pub push: bool,
-    /// If `push` is false, the image names that should be pushed anyway. Ignored if `push` is true.
-    pub push_only: Vec<String>,
+    /// The names under which the image is pushed. They must be among `names`, and fully qualified.
+    pub push: Vec<String>,
     /// Cache export destinations (`--cache-to`). `--cache-from` is passed as an option.
     pub cache_to: Vec<Cache>,
     /// Directories of `local` caches, keyed by path.
     pub caches: BTreeMap<String, Dir>,
-}
-
-impl BuildBody {
-    /// Returns whether the image is to be pushed as `name`.
-    pub fn pushes(&self, name: &str) -> bool {
-        self.push || self.push_only.iter().any(|only| only == name)
-    }
 }
 
 /// An external build cache.

@@ -1,4 +1,5 @@
-//! The request that the daemon sends to a deployment worker, as JSON on its standard input.
+//! The protocol of a deployment worker. It reads one [`Request`] as JSON from its standard input, and writes
+//! [`Event`]s to its standard output, one per line.
 //!
 //! Both sides are the same executable, so the format may change in any release.
 
@@ -58,7 +59,7 @@ pub enum Action {
         #[serde(default)]
         volumes: bool,
     },
-    /// Lists the templates of all catalogs, as one JSON object per line.
+    /// Lists the templates of all catalogs.
     Templates,
     /// Installs a template.
     Install {
@@ -73,6 +74,22 @@ pub enum Action {
         /// A Git URL, `oci://REFERENCE` or directory.
         source: String,
     },
+}
+
+/// What a worker reports. The last event is [`Event::Succeeded`] or [`Event::Failed`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "Type", content = "Value", rename_all = "lowercase")]
+pub enum Event {
+    /// Text for the user. Lines end with a line feed.
+    Log(String),
+    /// Something that the user should know even if the work succeeds.
+    Warning(String),
+    /// The name, description and parameters of a template.
+    Template(serde_json::Value),
+    /// The work is done.
+    Succeeded,
+    /// The work has ended with this error.
+    Failed(String),
 }
 
 /// A checkout of a Git repository in the worker's root directory.

@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// The template that gives each replica its own volume.
 const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
@@ -80,7 +81,7 @@ impl Selector {
     }
 
     /// Returns whether an object is selected if it has the labels.
-    fn matches_name(&self, name: &str) -> bool {
+    pub fn matches_name(&self, name: &str) -> bool {
         let is_among = |sources: &BTreeSet<String>| sources.iter().any(|source| is_instance(source, name));
         name.starts_with(&self.prefix) && self.only.as_ref().is_none_or(is_among) && !is_among(&self.except)
     }
@@ -142,8 +143,17 @@ pub struct NodeSnapshot {
 pub struct KeptObject {
     /// The object.
     pub object: ObjectName,
-    /// What still uses it, such as `service proxy_web`.
-    pub user: String,
+    /// What still uses it, such as `service proxy_web`. Unset for a volume that someone else created.
+    pub user: Option<String>,
+}
+
+impl fmt::Display for KeptObject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.user {
+            Some(user) => write!(f, "{} was not removed because it is in use by {user}", self.object),
+            None => write!(f, "{} was not removed because the application did not create it", self.object),
+        }
+    }
 }
 
 /// The work that the leader asks of one node, once the services' tasks there have ended.
@@ -156,6 +166,8 @@ pub struct NodeCleanup {
     pub containers: Option<Selector>,
     /// The volumes to delete.
     pub volumes: Option<Selector>,
+    /// The sources of the services' volume mounts. Those that are someone else's are reported as kept.
+    pub mounted: BTreeSet<String>,
     /// Limits the selection on a node that has been down.
     pub snapshot: Option<NodeSnapshot>,
 }
@@ -166,7 +178,7 @@ pub struct NodeCleanup {
 pub struct NodeCleanupResult {
     /// The volumes that were deleted.
     pub removed: BTreeSet<ObjectName>,
-    /// The volumes that are in use.
+    /// The volumes that are in use, or that someone else created.
     pub kept: BTreeSet<KeptObject>,
 }
 
@@ -174,8 +186,9 @@ pub struct NodeCleanupResult {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RemovalRequest {
-    /// The keys of the services to remove. Empty removes the whole application.
-    pub services: Vec<String>,
+    /// The keys of the services to remove, which must not be empty. Without it, the whole application is
+    /// removed.
+    pub services: Option<Vec<String>>,
     /// The volumes to remove too.
     pub volumes: VolumePolicy,
     /// Objects to keep in any case, such as those that the Compose file declares as external.

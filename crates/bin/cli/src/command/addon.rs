@@ -1,11 +1,11 @@
 //! `gantry addon …`: installs a built-in template, and keeps its project in a directory.
 
 use super::backup::read_password;
-use super::catalog::built_in::BuiltIn;
-use super::catalog::install::{self, ProjectDir};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::{Args, Subcommand};
+use gantry_deploy::catalog::built_in::BuiltIn;
+use gantry_deploy::catalog::install::{self, ProjectDir};
 use std::path::PathBuf;
 
 /// Subcommands of `gantry addon`.
@@ -37,7 +37,8 @@ pub struct Arguments {
     #[arg(long, value_parser = crate::units::parse_bytes)]
     size: Option<i64>,
     /// The kind of add-on
-    kind: BuiltIn,
+    #[arg(value_parser = BuiltIn::ALL.map(|it| it.definition().name))]
+    kind: String,
     /// The add-on's name, which is also the name of its application
     name: String,
 }
@@ -63,6 +64,13 @@ impl Addon {
         let values = [("ha", ha.to_string()), ("backup", backup.to_string()), ("size", size)];
         let values = values.map(|(name, value)| (name.to_owned(), value)).into();
         let dir = ProjectDir { path, password, deploys: !no_deploy };
-        install::install(&kind.into(), &name, &values, Some(dir), context).await
+        install::install(
+            &gantry_deploy::catalog::find(&kind, context).await?,
+            &name,
+            &values,
+            Some(dir),
+            context,
+        )
+        .await
     }
 }

@@ -1,12 +1,12 @@
 //! `gantry backup …`
 
-use super::compose::project::ensure_cluster;
 use super::settings::Listing;
 use super::{plan, prompt};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List};
 use clap::{Args, Subcommand};
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::plans::{InitBackups, ListBackups, RestoreBackup};
 use gantry_endpoints::resources::PutResource;
 use gantry_model::backup::BackupView;

@@ -1,46 +1,24 @@
 //! `gantry build`: builds an image from a Dockerfile.
-//!
-//! ```text
-//! flags ──► options, secret, agent, output ──► BuildBody ──► direct: POST /gantry/build ──► progress
-//!     └───► source: directory, archive, URL ──────┘      └─► classic (Docker): POST /build
-//! ```
-//!
-//! A local daemon reads the context directory in place. To keep startup fast, the command neither scans the
-//! context nor negotiates an API version before sending the request.
 
-mod agent;
-mod cache;
-mod classic;
-mod direct;
 mod export;
 mod ignored_flags;
-mod layers;
-mod layout;
-mod login;
-mod options;
 mod output;
-mod pack;
-mod progress;
-mod secret;
-mod source;
-mod subrequest;
+pub(super) mod subrequest;
 pub(super) mod unpack;
 
-pub use progress::take_log;
-
+use crate::console::{Console, build::Mode};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
+use crate::syntax::{self, device};
 use crate::table;
 use crate::terminal::{interrupted, stdout_is_terminal};
 use clap::Args;
-use gantry_api::build::{BuildBody, BuiltImage};
-use gantry_model::build::Report;
+use gantry_api::build::BuiltImage;
+use gantry_client::build::{self, BuildOutcome, Options, Source, secret, variable};
 use output::Outputs;
-use progress::{Mode, Progress};
-use serde_json::{Value, json};
-use source::Source;
+use serde_json::json;
 use std::path::PathBuf;
+use std::sync::Arc;
 use subrequest::Subrequest;
 
 /// Arguments of `gantry build`.
@@ -151,190 +129,98 @@ pub struct Arguments {
     context: String,
 }
 
-/// The result of a build.
-pub enum BuildOutcome {
-    /// The image that was built.
-    Image(BuiltImage),
-    /// The result of analyzing the Dockerfile without building, as with `--call=check`.
-    Report(Report),
-}
-
-/// Output destinations and progress mode of a build.
-struct OutputOptions {
-    outputs: Outputs,
-    /// If the user passed `--call` or `--check`, the Dockerfile analysis to run instead of a build.
-    question: Option<Subrequest>,
-    mode: Mode,
-}
-
-/// Returns the value of an environment variable.
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok()
-}
-
 /// Builds an image.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let wanted = OutputOptions::from_arguments(&arguments)?;
-    for warning in arguments.ignored.warnings()? {
-        eprintln!("WARNING: {warning}");
-    }
+    let outputs = arguments.outputs()?;
+    let subrequest = Subrequest::parse(if arguments.check { "check" } else { &arguments.call })?;
+    let frontend = Arc::new(Console::new(Mode::parse(arguments.progress.as_deref())?));
+    let context = &Context { frontend, ..context.quiet(arguments.quiet) };
+    arguments.ignored.warnings()?.iter().for_each(|warning| context.warn(warning));
     if let Some(path) = &arguments.iidfile {
         // Do not leave a stale image ID behind if this build fails.
         let _ = std::fs::remove_file(path);
     }
     let source = Source::find(&arguments.context, arguments.file.as_deref(), &mut std::io::stdin())?;
-    let agents = agent::Agents::parse(&arguments.ssh, &variable)?;
-    let order = BuildBody {
-        agents: agents.sockets.clone(),
-        ..arguments.build_request(&source, &wanted, context).await?
-    };
-    let known = if wanted.outputs.is_kept { Vec::new() } else { export::known(context).await? };
-    // Closing the connection cancels the build.
-    let built = tokio::select! {
-        built = build(order, source, &arguments, wanted.mode, context) => built?,
-        error = interrupted() => return Err(error),
-    };
-    match (built, &wanted.question) {
-        (BuildOutcome::Image(image), _) => {
-            wanted.deliver(&image, &known, context).await?;
-            arguments.report_image(&image, &wanted)
+    let options = Options { subrequest: subrequest.as_ref().map(|it| it.id), ..arguments.options(&outputs)? };
+    let known = if outputs.is_kept { Vec::new() } else { build::known(context).await? };
+    let image = match (build::run(&source, &options, &mut String::new(), context).await?, subrequest) {
+        (BuildOutcome::Image(image), _) => image,
+        (BuildOutcome::Report(report), Some(subrequest)) => return subrequest.answer(&report),
+        (BuildOutcome::Report(report), None) => {
+            return Err(Error::Stream(format!(
+                "expected an image, but the daemon sent a report: {}",
+                report.text
+            )));
         }
-        (BuildOutcome::Report(report), Some(question)) => question.answer(&report),
-        (BuildOutcome::Report(report), None) => Err(Error::Stream(format!(
-            "expected the build to produce an image, but the daemon returned this report instead: {}",
-            report.text
-        ))),
-    }
-}
-
-/// Sends the build request and waits for the result.
-async fn build(
-    mut order: BuildBody,
-    source: Source,
-    arguments: &Arguments,
-    mode: Mode,
-    context: &Context,
-) -> Result<BuildOutcome> {
-    let mut dirs = direct::Dirs::default();
-    dirs.add_named(&arguments.build_context, &mut order)?;
-    cache::add(&arguments.cache_from, &arguments.cache_to, &mut dirs, &mut order)?;
-    dirs.add_source(&source, context.client.is_local(), &mut order)?;
-    let Some(built) = direct::build(&order, (&source, &dirs), &mut Progress::new(mode)?, context).await?
-    else {
-        return classic::build(&order, source, mode, context).await;
     };
-    if let BuildOutcome::Image(image) = &built {
-        cache::finish(&order.cache_to, &image.caches)?;
+    let exported = tokio::select! {
+        exported = export::export(&image, &outputs.files, context) => exported,
+        error = interrupted() => Err(error),
+    };
+    if !outputs.is_kept {
+        tokio::select! {
+            () = build::forget(&image, &known, context) => {}
+            _ = interrupted() => {}
+        }
     }
-    Ok(built)
+    exported?;
+    arguments.report_image(&image, &outputs)
 }
 
-impl OutputOptions {
-    fn from_arguments(arguments: &Arguments) -> Result<OutputOptions> {
-        let outputs = Outputs::parse(&arguments.output, &arguments.tag, arguments.push, arguments.load)?;
+impl Arguments {
+    fn outputs(&self) -> Result<Outputs> {
+        let outputs = Outputs::parse(&self.output, &self.tag, self.push, self.load)?;
         if outputs.has_stdout() && stdout_is_terminal() {
             let advice = "specify a file with dest= or redirect the output";
             return Err(Error::invalid(format!("refusing to write an archive to a terminal: {advice}")));
         }
         let is_split = outputs.files.iter().any(|output| !output.form.is_image());
-        if is_split && options::platforms(&arguments.platform, &variable)?.len() > 1 {
+        if is_split && build::platforms(&self.platform, &variable)?.len() > 1 {
             return Err(Error::invalid(
                 "local and tar outputs support only one platform. Build each platform separately, or use \
                  `docker buildx build`",
             ));
         }
-        let is_asked =
-            !arguments.attest.is_empty() || arguments.provenance.is_some() || arguments.sbom.is_some();
+        let is_asked = !self.attest.is_empty() || self.provenance.is_some() || self.sbom.is_some();
         let has_image = outputs.is_kept || outputs.files.iter().any(|output| output.form.is_image());
         if is_asked && !has_image {
             eprintln!("WARNING: --provenance and --sbom have no effect on a build that produces no image");
         }
-        let question = Subrequest::parse(if arguments.check { "check" } else { &arguments.call })?;
-        Ok(OutputOptions { outputs, question, mode: arguments.mode()? })
+        Ok(outputs)
     }
 
-    /// Exports the image to each `--output` destination that is a file or directory.
-    ///
-    /// `known` lists the IDs of the images that existed before the build. Cleanup after the export does not
-    /// remove these images.
-    async fn deliver(&self, image: &BuiltImage, known: &[String], context: &Context) -> Result<()> {
-        let all = async {
-            for output in &self.outputs.files {
-                export::export(image, output, context).await?;
-            }
-            Ok(())
-        };
-        let delivered = tokio::select! {
-            delivered = all => delivered,
-            error = interrupted() => Err(error),
-        };
-        if !self.outputs.is_kept {
-            let all = async {
-                for id in image.others.iter().chain([&image.id]) {
-                    export::forget(id, known, context).await;
-                }
-            };
-            tokio::select! {
-                () = all => {}
-                _ = interrupted() => {}
-            }
-        }
-        delivered
-    }
-}
-
-impl Arguments {
-    fn mode(&self) -> Result<Mode> {
-        let usual = || std::env::var("BUILDKIT_PROGRESS").unwrap_or_default();
-        let mode = Mode::parse(&self.progress.clone().unwrap_or_else(usual))?;
-        Ok(if self.quiet { Mode::Quiet } else { mode })
-    }
-
-    /// Assembles the build request, except for the context and the Dockerfile.
-    async fn build_request(
-        &self,
-        source: &Source,
-        wanted: &OutputOptions,
-        context: &Context,
-    ) -> Result<BuildBody> {
-        let config = context.config()?;
-        let proxies = config.proxies(&context.client.host().to_string());
-        let mut options = options::options(self, &variable, proxies)?;
-        if let Some(hosts) = options.get_mut("add-hosts").filter(|hosts| hosts.contains(options::GATEWAY)) {
-            *hosts = hosts.replace(options::GATEWAY, &gateway(context).await?);
-        }
-        if let Some(question) = &wanted.question {
-            options.insert("requestid".to_owned(), question.id.to_owned());
-        }
-        if wanted.outputs.rewrites_times {
-            options.insert("rewrite-timestamp".to_owned(), "true".to_owned());
-        }
-        let mut entitlements = self.allow.clone();
-        if self.network == "host" {
-            entitlements.push("network.host".to_owned());
-        }
-        let text = if let Source::Dir { recipe, .. } | Source::RemoteFiles { recipe, .. } = source {
-            recipe.text.as_str()
-        } else {
-            ""
-        };
-        let texts = self.build_arg.iter().chain(&self.build_context).chain(&self.tag).chain(&self.output);
-        let texts = texts.chain(&self.cache_from).chain(&self.cache_to);
-        let mentioned: Vec<&str> = texts.map(String::as_str).chain([text]).collect();
-        Ok(BuildBody {
-            options,
+    fn options(&self, outputs: &Outputs) -> Result<Options> {
+        Ok(Options {
+            names: outputs.names.clone(),
+            pushed: outputs.pushed.clone(),
             secrets: self.secret.iter().map(|text| secret::secret(text, &variable)).collect::<Result<_>>()?,
-            logins: login::logins(&config, &mentioned),
-            entitlements,
-            names: wanted.outputs.names.clone(),
-            push: wanted.outputs.pushed == wanted.outputs.names,
-            push_only: wanted.outputs.pushed.clone(),
-            ..BuildBody::default()
+            subrequest: None,
+            rewrites_times: outputs.rewrites_times,
+            add_host: self.add_host.clone(),
+            allow: self.allow.clone(),
+            attest: self.attest.clone(),
+            build_arg: self.build_arg.clone(),
+            build_context: self.build_context.clone(),
+            cache_from: self.cache_from.clone(),
+            cache_to: self.cache_to.clone(),
+            cgroup_parent: self.cgroup_parent.clone(),
+            network: self.network.clone(),
+            no_cache_filter: self.no_cache_filter.clone(),
+            platform: self.platform.clone(),
+            provenance: self.provenance.clone(),
+            sbom: self.sbom.clone(),
+            ssh: self.ssh.clone(),
+            target: self.target.clone(),
+            labels: syntax::map(&self.label),
+            no_cache: self.no_cache,
+            pull: self.pull,
+            shm_size: self.shm_size.as_deref().map(gantry_model::size::parse).transpose()?,
+            ulimits: self.ulimit.iter().map(|text| device::ulimit(text)).collect::<Result<_>>()?,
         })
     }
 
     /// Reports the image ID as requested by `--iidfile`, `--metadata-file` and `--quiet`.
-    fn report_image(&self, image: &BuiltImage, wanted: &OutputOptions) -> Result<()> {
+    fn report_image(&self, image: &BuiltImage, outputs: &Outputs) -> Result<()> {
         let id = image.id.as_str();
         if let Some(path) = &self.iidfile {
             std::fs::write(path, id)
@@ -344,26 +230,16 @@ impl Arguments {
             let metadata = json!({
                 "containerimage.config.digest": id,
                 "containerimage.digest": image.pushed.as_deref().unwrap_or(id),
-                "image.name": wanted.outputs.all_names().join(","),
+                "image.name": outputs.all_names().join(","),
             });
             let written = std::fs::write(path, format!("{metadata:#}\n"));
             written.map_err(Error::io(format!("write metadata to {}", path.display())))?;
         }
-        if self.quiet && wanted.outputs.is_kept && !wanted.outputs.has_stdout() {
+        if self.quiet && outputs.is_kept && !outputs.has_stdout() {
             table::line(id);
         }
         Ok(())
     }
-}
-
-/// Returns the gateway address of the default bridge network, which `host-gateway` resolves to.
-async fn gateway(context: &Context) -> Result<String> {
-    let network: Value = context.client.get("/networks/bridge").await?;
-    let configured = network.list("IPAM.Config").iter().map(|config| config.text("Gateway"));
-    let found = configured.map(str::to_owned).find(|gateway| !gateway.is_empty());
-    found.ok_or_else(|| {
-        Error::invalid("--add-host: cannot resolve host-gateway because the default network has no gateway")
-    })
 }
 
 #[cfg(test)]
@@ -377,5 +253,61 @@ mod tests {
     pub fn arguments(words: &[&str]) -> Arguments {
         let line = ["build"].iter().chain(words).chain(&["."]);
         Line::try_parse_from(line).unwrap_or_else(|error| panic!("{error}")).arguments
+    }
+
+    fn read(words: &[&str]) -> Result<String> {
+        let environment = |name: &str| match name {
+            "SOURCE_DATE_EPOCH" => Some("1".to_owned()),
+            "FROM_OUTSIDE" => Some("yes".to_owned()),
+            _ => None,
+        };
+        let proxies = std::collections::BTreeMap::from([("HTTP_PROXY".to_owned(), "p".to_owned())]);
+        let options =
+            build::frontend(&arguments(words).options(&Outputs::default())?, &environment, proxies)?;
+        Ok(options.iter().map(|(name, value)| format!("{name}={value}\n")).collect())
+    }
+
+    #[test]
+    fn flags_become_options_of_buildkit() {
+        let usual = "attest:provenance=mode=min,inline-only=true\nbuild-arg:HTTP_PROXY=p\n\
+            build-arg:SOURCE_DATE_EPOCH=1\nimage-resolve-mode=local\n";
+        assert_eq!(read(&[]).unwrap(), usual);
+        let words = "--build-arg A=1=2 --build-arg FROM_OUTSIDE --build-arg NOWHERE --build-arg HTTP_PROXY= --label l --label m=1 \
+            --target t --pull --platform linux/x86_64,arm64 --add-host db:10.0.0.1 --add-host v6=[::1] --network none \
+            --shm-size 1m --ulimit nofile=5 --cgroup-parent /c --no-cache-filter a --no-cache-filter b \
+            --provenance=false --sbom=true";
+        let expected = "\
+add-hosts=db=10.0.0.1,v6=::1
+attest:sbom=
+build-arg:A=1=2
+build-arg:FROM_OUTSIDE=yes
+build-arg:HTTP_PROXY=
+build-arg:SOURCE_DATE_EPOCH=1
+cgroup-parent=/c
+force-network-mode=none
+image-resolve-mode=pull
+label:l=
+label:m=1
+no-cache=a,b
+platform=linux/amd64,linux/arm64
+shm-size=1048576
+target=t
+ulimit=nofile=5:5
+";
+        assert_eq!(read(&words.split_whitespace().collect::<Vec<_>>()).unwrap(), expected);
+    }
+
+    #[test]
+    fn impossible_flags_are_refused_by_name() {
+        for (words, told) in [
+            (&["--no-cache", "--no-cache-filter", "a"][..], "cannot be used together"),
+            (&["--network", "mine"], "network \"mine\""),
+            (&["--add-host", "x"], "--add-host \"x\""),
+            (&["--shm-size", "x"], "invalid size"),
+            (&["--platform", "a/b/c/d"], "a/b/c/d"),
+        ] {
+            let sentence = read(words).unwrap_err().sentence();
+            assert!(sentence.contains(told), "{sentence}");
+        }
     }
 }

@@ -1,23 +1,15 @@
 //! `gantry catalog …`: installs applications from templates (docs/guides/catalog.md).
 
-pub mod built_in;
-pub mod install;
-mod source;
-pub mod template;
-
-use super::compose::project::ensure_cluster;
-use super::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::syntax;
 use crate::table::{self, List, ListOptions};
-use built_in::BuiltIn;
-use clap::{Subcommand, ValueEnum};
-use gantry_compose::Variables;
-use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
+use clap::Subcommand;
+use gantry_deploy::catalog::template::Kind;
+use gantry_deploy::catalog::{Entry, Source, add, entries, find, install};
+use gantry_endpoints::resources::{InspectResource, RemoveResource};
+use gantry_resources::Resource;
 use gantry_resources::catalog::Catalog as Stored;
-use gantry_resources::{RawResource, Resource, from_value};
-use serde_json::json;
-use template::{Kind, Template};
 
 /// Subcommands of `gantry catalog`.
 #[derive(Debug, Subcommand)]
@@ -30,7 +22,15 @@ pub enum Catalog {
         source: String,
     },
     /// Deploy a template, or update an application that was installed from it
-    Install(install::Arguments),
+    Install {
+        /// Set a parameter [default: its value in the installed application, or the template's default]
+        #[arg(short, long, value_name = "NAME=VALUE")]
+        set: Vec<String>,
+        /// CATALOG/TEMPLATE, or the name of a built-in template
+        template: String,
+        /// Name of the application
+        name: String,
+    },
     /// List the templates
     #[command(visible_alias = "list")]
     Ls {
@@ -62,36 +62,14 @@ pub enum Catalog {
     },
 }
 
-/// A template that can be installed.
-pub struct Entry {
-    name: String,
-    template: Template,
-    source: Source,
-}
-
-/// Where a template's project comes from.
-enum Source {
-    /// The Compose file from a catalog.
-    File(String),
-    BuiltIn(BuiltIn),
-}
-
-impl From<BuiltIn> for Entry {
-    fn from(kind: BuiltIn) -> Self {
-        Self {
-            name: kind.definition().name.to_owned(),
-            template: kind.template(),
-            source: Source::BuiltIn(kind),
-        }
-    }
-}
-
 impl Catalog {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             Self::Add { name, source } => add(name, &source, context).await,
-            Self::Install(arguments) => install::run(arguments, context).await,
+            Self::Install { set, template, name } => {
+                install(&template, &name, &syntax::strict_map("--set", &set)?, context).await
+            }
             Self::Ls { format, quiet } => list(format.as_deref(), quiet, context).await,
             Self::Rm { name } => {
                 context.client.call(RemoveResource { kind: Stored::KIND.into(), name: name.clone() }).await?;
@@ -109,61 +87,10 @@ impl Catalog {
 }
 
 /// Prints the templates.
-pub async fn list(format: Option<&str>, quiet: bool, context: &Context) -> Result<()> {
+async fn list(format: Option<&str>, quiet: bool, context: &Context) -> Result<()> {
     let mut rows = List::new(&[("NAME", "Name"), ("DESCRIPTION", "Description")], "Name");
-    for Entry { name, template, .. } in entries(context).await? {
-        let mut row = json!(template).as_object().cloned().unwrap_or_default();
-        row.insert("Name".to_owned(), name.into());
-        rows.push_object(row);
-    }
+    entries(context).await?.iter().for_each(|entry| rows.push_object(entry.describe()));
     rows.print(&ListOptions { format, quiet })
-}
-
-/// Deploys the template with this name as the application `name`.
-pub async fn install(template: &str, name: &str, given: &Variables, context: &Context) -> Result<()> {
-    install::install(&find(template, context).await?, name, given, None, context).await
-}
-
-/// Copies the templates at `source` into the catalog `name`.
-pub async fn add(name: String, source: &str, context: &Context) -> Result<()> {
-    gantry_model::team::check_name(&name).map_err(|error| Error::invalid(error.to_string()))?;
-    let catalog = source::fetch(&name, source, context).await?;
-    ensure_cluster(context).await?;
-    let body = RawResource::new(Stored::KIND, &name, &catalog);
-    context
-        .client
-        .call(PutResource { kind: Stored::KIND.into(), name: name.clone(), dry_run: false, body })
-        .await?;
-    catalog.templates.keys().for_each(|template| table::line(&format!("{name}/{template}")));
-    Ok(())
-}
-
-/// Returns the built-in templates, followed by the valid ones of all catalogs.
-async fn entries(context: &Context) -> Result<Vec<Entry>> {
-    let catalogs = match resource::list(Stored::KIND, &[], context).await {
-        Err(Error::Daemon { status: 503, .. })
-            if super::compose::project::has_no_cluster(context).await? =>
-        {
-            Vec::new()
-        }
-        other => other?,
-    };
-    let mut entries: Vec<Entry> = BuiltIn::value_variants().iter().map(|&kind| kind.into()).collect();
-    for catalog in catalogs {
-        for (name, file) in from_value::<Stored>(&catalog.spec).map(|it| it.templates).unwrap_or_default() {
-            let name = format!("{}/{name}", catalog.metadata.name);
-            match Template::parse(&file) {
-                Ok(template) => entries.push(Entry { name, template, source: Source::File(file) }),
-                Err(error) => eprintln!("WARNING: skipping template {name}: {}", error.sentence()),
-            }
-        }
-    }
-    Ok(entries)
-}
-
-async fn find(name: &str, context: &Context) -> Result<Entry> {
-    let found = entries(context).await?.into_iter().find(|entry| entry.name == name);
-    found.ok_or_else(|| Error::invalid(format!("no such template: {name}. See `gantry catalog ls`")))
 }
 
 fn show(Entry { name, template, source }: Entry, wants_file: bool) -> Result<()> {

@@ -5,66 +5,46 @@
 /// Like `eprintln!`, but prints a JSON log entry if `--progress json` is set.
 macro_rules! message {
     ($($format:tt)*) => {
-        $crate::command::compose::json_progress::message(&format!($($format)*))
+        $crate::console::json::message(&format!($($format)*))
     };
 }
 
-mod build_args;
-pub mod compose_file;
 pub mod config;
-pub mod containers;
-mod create;
-mod deployment;
 mod digests;
 pub mod down;
 mod events;
 mod exec;
 mod exit_condition;
-mod grace_period;
-mod images;
-pub mod isolation;
-pub mod json_progress;
-mod labels;
 mod list;
 mod list_images;
-mod local_host;
 mod logs;
-mod models;
-mod mounted_files;
 mod output;
 mod package;
 mod per_container;
-pub mod ports;
-mod preview;
-pub(crate) mod project;
-mod provider;
 mod ps;
 mod publish;
 mod pull;
 pub mod releases;
-pub mod remote;
-mod report;
-mod resources;
 mod rm;
-pub mod routes;
 mod run;
 mod scale;
 mod single_container;
 pub mod stop;
-pub mod test_stage;
-mod transfers;
 mod unsupported;
 pub mod up;
 mod volumes;
 mod wait;
 mod watch;
 
+use crate::console::{Console, build::Mode};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::{Args, Subcommand};
-use gantry_compose::{Request, UnusedResources};
+use gantry_compose::{Cause, Project, Request, UnusedResources};
+use gantry_deploy::{containers, images, load, local_host, preview, project, provider, remote, resources};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use unsupported::refuse;
 
 /// The Docker Compose release whose commands and file format are implemented.
@@ -264,32 +244,32 @@ pub struct Down {
 impl Up {
     /// Deploys the application.
     pub async fn run(self, context: &Context) -> Result<()> {
-        self.project.check()?;
-        up::run(self.arguments, self.project, context).await
+        let context = self.project.apply(context)?;
+        up::run(self.arguments, self.project, &context).await
     }
 }
 
 impl Releases {
     /// Lists the releases.
     pub async fn run(self, context: &Context) -> Result<()> {
-        self.project.check()?;
-        releases::show(self.arguments, self.project, context).await
+        let context = self.project.apply(context)?;
+        releases::show(self.arguments, self.project, &context).await
     }
 }
 
 impl Rollback {
     /// Rolls back to an earlier release.
     pub async fn run(self, context: &Context) -> Result<()> {
-        self.project.check()?;
-        releases::back(self.arguments, self.project, context).await
+        let context = self.project.apply(context)?;
+        releases::back(self.arguments, self.project, &context).await
     }
 }
 
 impl Down {
     /// Removes the application.
     pub async fn run(self, context: &Context) -> Result<()> {
-        self.project.check()?;
-        down::run(self.arguments, self.project, context).await
+        let context = self.project.apply(context)?;
+        down::run(self.arguments, self.project, &context).await
     }
 }
 
@@ -339,25 +319,15 @@ impl Files {
         Files { dir: Some(dir.to_owned()), ..Files::named(name) }
     }
 
-    /// Selects a single Compose file for the application `name`.
-    pub fn of_file(file: &Path, name: String) -> Files {
-        Files { file: vec![file.display().to_string()], ..Files::named(name) }
-    }
-
     /// Selects a single Compose file, which also determines the application's name.
     pub fn from_path(file: &Path) -> Files {
         Files { file: vec![file.display().to_string()], ..Files::default() }
     }
 
-    /// Returns whether progress output is suppressed.
-    pub fn is_quiet(&self) -> bool {
-        self.progress.as_deref() == Some("quiet")
-    }
-
-    /// Applies `--progress json`, and rejects unsupported Docker Compose flags.
-    fn check(&self) -> Result<()> {
+    /// Applies `--progress`, and rejects unsupported Docker Compose flags.
+    fn apply(&self, context: &Context) -> Result<Context> {
         if self.progress.as_deref() == Some("json") {
-            json_progress::enable();
+            crate::console::json::enable();
         }
         let ansi = "colored output is not supported; omit this flag";
         let names = "generated container names always use hyphens (shop-web-1, not shop_web_1). To choose a different name, set `container_name`";
@@ -370,7 +340,13 @@ impl Files {
         refuse(&[
             (self.ansi.as_deref() == Some("always"), "--ansi always", ansi),
             (self.compatibility, "--compatibility", names),
-        ])
+        ])?;
+        let mut context = context.quiet(self.progress.as_deref() == Some("quiet"));
+        if self.progress.as_deref() == Some("plain") || self.ansi.as_deref() == Some("never") || self.no_ansi
+        {
+            context.frontend = Arc::new(Console::new(Mode::Plain));
+        }
+        Ok(context)
     }
 
     /// Selects the application `name`, with the Compose files of the current directory if there are any.
@@ -382,21 +358,38 @@ impl Files {
     /// services.
     fn request(self, services: Vec<String>) -> Result<Request> {
         let here = || std::env::current_dir().map_err(Error::io("get the current directory"));
-        let dir = self.dir.map_or_else(here, Ok)?;
-        let dir = dir.into_os_string().into_string().map_err(|dir| {
-            Error::invalid(format!("the current directory path is not valid UTF-8: {}", dir.display()))
-        })?;
+        let request = load::request(&self.dir.map_or_else(here, Ok)?, self.project_name)?;
         Ok(Request {
-            dir,
             files: self.file,
             project_dir: self.project_directory,
-            name: self.project_name,
             env_files: self.env_file,
             profiles: self.profile,
             services,
             unused: if self.all_resources { UnusedResources::Keep } else { UnusedResources::Remove },
-            ..Request::default()
+            ..request
         })
+    }
+
+    /// Loads the project with the given `services`, or with all if the list is empty.
+    pub async fn load(self, services: Vec<String>, context: &Context) -> Result<Project> {
+        load::read(&self.request(services)?, context).await
+    }
+
+    /// Returns the project name. No Compose file is required if the name is given explicitly.
+    pub async fn name(self, context: &Context) -> Result<String> {
+        self.find(context).await.map(|(name, _)| name)
+    }
+
+    /// Returns the project name, along with the project if its Compose files exist.
+    async fn find(self, context: &Context) -> Result<(String, Option<Project>)> {
+        let given = self.project_name.clone().or_else(|| super::deploy::name_here(&self.file));
+        match (self.load(Vec::new(), context).await, given) {
+            (Ok(project), _) => Ok((project.name.clone(), Some(project))),
+            (Err(Error::Compose(error)), Some(name)) if matches!(error.cause, Cause::NoFile(..)) => {
+                Ok((name, None))
+            }
+            (Err(error), _) => Err(error),
+        }
     }
 }
 
@@ -406,7 +399,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if let Action::Build(build) = &arguments.action {
         files.progress = build.progress.clone().or(files.progress);
     }
-    files.check()?;
+    let context = &files.apply(context)?;
     if arguments.dry_run && !arguments.action.can_be_dry() {
         return Err(Error::invalid(
             "--dry-run is supported only by `up`, `create`, `start`, `stop`, `restart`, `pull`, `rollback` \
@@ -467,14 +460,14 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
 }
 
-/// Prints a warning for each unset variable. If a value such as a password contains a literal `$`, the text
-/// after the `$` is read as a variable name and replaced by an empty string. The warning lets the user notice
-/// this.
-fn warn(unset: &[String]) {
-    for name in unset {
+/// For each job in `services`, prints a hint to use `gantry job` instead. A job has no long-running container
+/// for the Compose command to inspect.
+fn mention_jobs(services: &[serde_json::Value], command: &str) {
+    for job in services.iter().filter(|service| project::is_transient(service)) {
         message!(
-            "WARNING: the variable {name} is not set, defaulting to an empty string. If you meant a \
-             literal dollar sign, write $$"
+            "{} is a job: use `gantry job {command} {}` instead",
+            project::key(job),
+            job["Spec"]["Name"].as_str().unwrap_or_default()
         );
     }
 }

@@ -1,12 +1,12 @@
 //! `gantry git …`: manages the repositories that the cluster deploys from.
 
-use super::compose::project::ensure_cluster;
 use super::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
 use crate::{syntax, units};
 use clap::{Args, Subcommand};
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::resources::{InspectResource, RemoveResource};
 use gantry_resources::git_repository::{EnvironmentState, GitRepository, GitStatus};
 use gantry_resources::{RawResource, Resource, from_value};
@@ -205,7 +205,7 @@ impl Git {
                 update(&name, change, settings.detach, context).await
             }
             Self::Logs { application } => {
-                let repositories = resource::list(GitRepository::KIND, &[], context).await?;
+                let repositories = context.client.resources(GitRepository::KIND, &[]).await?;
                 let mut all = repositories.iter().flat_map(|it| status(it).environments);
                 let found = all.find(|it| it.application == application).ok_or_else(|| {
                     Error::invalid(format!(
@@ -216,7 +216,7 @@ impl Git {
                 Ok(())
             }
             Self::Ls { all, format, quiet } => {
-                let repositories = resource::list(GitRepository::KIND, &[], context).await?;
+                let repositories = context.client.resources(GitRepository::KIND, &[]).await?;
                 rows(&repositories, all).print(&ListOptions { format: format.as_deref(), quiet })
             }
             Self::Redeploy { detach, name } => update(&name, |_| Ok(()), detach, context).await,

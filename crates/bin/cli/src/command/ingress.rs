@@ -4,13 +4,13 @@ mod import;
 mod traefik;
 mod traefik_files;
 
-use crate::command::compose::project::ensure_cluster;
 use crate::command::inspect;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List};
 use clap::{Args, Subcommand};
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::resources::{CheckIngressConfig, InspectResource, PutResource};
 use gantry_model::ingress_config::{DEFAULT_NAME, HttpsRedirect, IngressConfig, MiddlewareOptions};
 use gantry_model::subnet::Subnet;

@@ -1,6 +1,5 @@
 //! `gantry maintenance …`
 
-use crate::command::compose::project::ensure_cluster;
 use crate::command::each::call_each;
 use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::job::local;
@@ -11,6 +10,7 @@ use crate::error::Result;
 use crate::json::JsonPath;
 use crate::table::{self, List};
 use clap::{Args, Subcommand};
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::resources::{CreateWindow, InspectWindow, ListWindows, RemoveWindow, UpdateWindow};
 use gantry_model::node::{Availability, WindowView};
 use gantry_resources::Settings;

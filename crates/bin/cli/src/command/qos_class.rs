@@ -1,6 +1,5 @@
 //! `gantry qos-class …`
 
-use crate::command::compose::project::ensure_cluster;
 use crate::command::each::call_each;
 use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::settings::merged;
@@ -8,6 +7,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::resources::{
     CreateQosClass, InspectQosClass, ListQosClasses, NamedSettings, RemoveQosClass, UpdateQosClass,
 };

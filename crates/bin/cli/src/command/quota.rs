@@ -1,6 +1,5 @@
 //! `gantry quota …`
 
-use crate::command::compose::project::ensure_cluster;
 use crate::command::each::call_each;
 use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::settings::{Listing, merged};
@@ -9,6 +8,7 @@ use crate::error::Result;
 use crate::table::{self, List};
 use crate::units;
 use clap::{Args, Subcommand};
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::resources::{CreateQuota, InspectQuota, ListQuotas, RemoveQuota, UpdateQuota};
 use gantry_model::team::QuotaStatus;
 use gantry_resources::Settings;

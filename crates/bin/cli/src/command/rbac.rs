@@ -13,12 +13,12 @@ pub mod user;
 pub mod whoami;
 
 use crate::client::TypedEndpoint;
-use crate::command::compose::project::ensure_cluster;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{table, units};
 use clap::Args;
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::content::Buffered;
 use gantry_rbac::Grant;
 use gantry_rbac::api::RecordView;

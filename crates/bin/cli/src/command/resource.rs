@@ -1,13 +1,12 @@
 //! `gantry resource …`: lists, inspects and removes resources of any kind.
 
-use crate::client::parse_filters;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Subcommand;
-use gantry_endpoints::resources::{InspectResource, ListKinds, ListResources, PutResource, RemoveResource};
+use gantry_endpoints::resources::{InspectResource, ListKinds, PutResource, RemoveResource};
 use gantry_resources::{KindInfo, RawResource};
 use jiff::Timestamp;
 
@@ -52,14 +51,6 @@ pub enum Resource {
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
     },
-}
-
-/// Returns the resources of a kind that match the filters.
-pub async fn list(kind: &str, filters: &[String], context: &Context) -> Result<Vec<RawResource>> {
-    context
-        .client
-        .call(ListResources { kind: kind.into(), filters: parse_filters(filters)?, watch: false })
-        .await
 }
 
 /// Returns the spec and status of a resource, or `None` if it does not exist.
@@ -128,7 +119,7 @@ impl Resource {
             }
             Self::Ls { filter, format, quiet, kind } => {
                 let rows = match kind {
-                    Some(kind) => resource_rows(&list(&kind, &filter, context).await?),
+                    Some(kind) => resource_rows(&context.client.resources(&kind, &filter).await?),
                     None => kind_rows(context.client.call(ListKinds {}).await?),
                 };
                 rows.print(&ListOptions { format: format.as_deref(), quiet })

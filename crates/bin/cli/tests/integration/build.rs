@@ -249,36 +249,19 @@ ERROR: failed to solve: process \"make\" did not complete successfully: exit cod
 }
 
 #[test]
-fn a_daemon_without_the_own_endpoint_gets_the_files() {
-    let answer = format!("{{\"stream\":\"Step 1/1 : FROM a\\n\"}}\r\n{{\"aux\":{{\"ID\":\"{ID}\"}}}}\r\n");
-    let daemon = Daemon::start([("POST /build", answer.into_bytes())]);
+fn a_daemon_without_the_own_endpoint_is_refused_with_an_alternative() {
+    let daemon = Daemon::start([("POST /build", Vec::new())]);
     daemon.write("context/Dockerfile", "FROM a\n");
-    daemon.write("context/.dockerignore", "lost");
-    daemon.write("context/lost", "1");
-    let (status, _, shown) = daemon.run(&["-t", "a", "--build-arg", "V=1"]);
-    assert_eq!((status, shown.as_str()), (0, "Step 1/1 : FROM a\n"));
-    let asked = daemon.asked().pop().unwrap();
-    for parameter in
-        ["dockerfile=Dockerfile", "t=docker.io%2Flibrary%2Fa%3Alatest", "buildargs=%7B%22V%22%3A%221%22%7D"]
-    {
-        assert!(asked.line.contains(parameter), "{}", asked.line);
-    }
-    let mut archive = tar::Archive::new(asked.body.as_slice());
-    let names = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
-    assert_eq!(names.collect::<Vec<_>>(), [".dockerignore", "Dockerfile"]);
-    let (status, _, shown) = daemon.run(&["--ssh", "default=socket"]);
-    assert!(status == 1 && shown.starts_with("--ssh requires"), "{shown}");
+    let (status, _, shown) = daemon.run(&["-t", "a"]);
+    assert!(status == 1 && shown.contains("not Gantry. Use `docker buildx build`"), "{shown}");
 }
 
 #[test]
 fn an_image_that_is_only_wanted_for_its_files_does_not_stay() {
     let archive = {
-        let mut layer = tar::Builder::new(Vec::new());
-        append(&mut layer, "bin/app", b"program");
-        let mut image = tar::Builder::new(Vec::new());
-        append(&mut image, "blobs/sha256/1", &layer.into_inner().unwrap());
-        append(&mut image, "manifest.json", br#"[{"Layers":["blobs/sha256/1"]}]"#);
-        image.into_inner().unwrap()
+        let mut rootfs = tar::Builder::new(Vec::new());
+        append(&mut rootfs, "bin/app", b"program");
+        rootfs.into_inner().unwrap()
     };
     let daemon = Daemon::start([
         ("POST /gantry/build", lines(&[image()])),

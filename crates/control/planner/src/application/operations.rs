@@ -42,10 +42,6 @@ pub fn chosen<'s>(state: &'s State, name: &'s str, keys: &[String]) -> Result<Ve
     Ok(all)
 }
 
-fn generation(state: &State, name: &str) -> u64 {
-    super::status(state, name).generation()
-}
-
 /// Returns the deployment that stops, starts or restarts services, and warnings about those that it skips.
 ///
 /// # Errors
@@ -101,7 +97,7 @@ pub fn lifecycle(
         (service_key(&service.spec).to_owned(), wanted)
     };
     let deployment = DeployRequest {
-        generation: generation(state, name),
+        generation: super::status(state, name).generation(),
         replace: operation == Lifecycle::Stop && named.is_empty(),
         services: services.into_iter().map(component).collect(),
         timeout: request.timeout,
@@ -201,7 +197,7 @@ pub fn restore(state: &State, name: &str, release: &Release) -> DeployRequest {
     let mut source = format!("release {}: {}", release.number, original_source(&release.source));
     source.truncate(source.floor_char_boundary(MAX_SOURCE_LEN));
     let mut request = DeployRequest {
-        generation: generation(state, name),
+        generation: super::status(state, name).generation(),
         prune: true,
         release_source: Some(source),
         release_files: ReleaseFiles { compose: release.files.compose.clone(), build_log: String::new() },

@@ -16,7 +16,7 @@ pub use remover::{Cleanup, Remover, preview, progress};
 use super::objects::Claim;
 use super::{faults, ownership, releases};
 use crate::change::Change;
-use crate::error::ValidationError;
+use crate::error::{self, ValidationError};
 use crate::object::ObjectRef;
 use crate::resource::Typed;
 use crate::state::State;
@@ -65,7 +65,7 @@ impl Submission {
     ///
     /// # Errors
     ///
-    /// Fails if a service is unknown.
+    /// Fails if a service is unknown, or the list of services is empty.
     pub fn new(
         state: &State,
         name: &str,
@@ -73,13 +73,17 @@ impl Submission {
         request: &RemovalRequest,
         may_delete: impl Fn(Kind, &str, &Labels) -> bool,
     ) -> Result<Self, ValidationError> {
-        let services = super::operations::chosen(state, name, &request.services)?;
+        let services = match request.services.as_deref() {
+            // A script whose list came out empty must not remove everything.
+            Some([]) => return error::spec("Services: expected at least one service"),
+            keys => super::operations::chosen(state, name, keys.unwrap_or_default())?,
+        };
         let mut spec = Removal {
             application: name.to_owned(),
             services: services.iter().map(|it| (it.id.clone(), service_key(&it.spec).to_owned())).collect(),
             ..Removal::default()
         };
-        let (is_whole, access) = (request.services.is_empty(), ownership::selected(state, &labels));
+        let (is_whole, access) = (request.services.is_none(), ownership::selected(state, &labels));
         // `docker stack deploy` records no owner, and anyone can set its label.
         let is_own = |kind, owner: &Option<String>, object: &str, labels: &Labels| {
             let is_external = |it: &ObjectName| match (kind, it) {
@@ -157,9 +161,7 @@ pub fn submit(
     now: Timestamp,
 ) -> Result<Vec<Change>, ValidationError> {
     let (name, mut spec) = (submission.spec.application.as_str(), submission.spec.clone());
-    let status = super::status(state, name);
-    let may_cancel = submission.replace && submission.is_whole;
-    if status.generation() != submission.generation || status.running().is_some() && !may_cancel {
+    if !super::status(state, name).accepts(submission.generation, submission.replace && submission.is_whole) {
         return Err(ValidationError::OutOfSequence);
     }
     // The running deployment may have created services since admission.

@@ -1,6 +1,6 @@
 // Application-level actions, which the manager runs in a worker.
 
-import { act, ask as request } from "./api";
+import { act, ask as request, type Json } from "./api";
 import type { Member } from "./everywhere";
 import type { Service } from "./live";
 import { to } from "./route";
@@ -24,27 +24,47 @@ export interface Order {
   Volumes?: boolean;
 }
 
-/** Sends a deployment request and streams the accumulated output to `hear`. Returns whether it succeeded. */
-export async function order(what: Order, hear: (words: string) => void): Promise<boolean> {
-  const answer = await request("/deploy", { method: "POST", body: what });
-  const reader = answer.body?.pipeThrough(new TextDecoderStream()).getReader();
-  let text = "";
-  for (let part = await reader?.read(); part && !part.done; part = await reader?.read()) {
-    text += part.value;
-    hear(text.replace(/(^|\n)exit status -?\d+\n$/, "$1"));
-  }
-  return /(?:^|\n)exit status 0\n$/.test(text);
+/** What the worker reports. */
+type WorkerEvent = { Type: "log" | "warning" | "failed"; Value: string } | { Type: "template"; Value: Json } | { Type: "succeeded" };
+
+/** The result of a deployment request. `error` is empty after a success. */
+interface Outcome {
+  error: string;
+  warnings: string[];
+  templates: Json[];
 }
 
-/** Sends a deployment request and reports progress. Returns the messages about resources that were not removed. */
+/** Sends a deployment request and streams the accumulated output to `hear`. */
+export async function order(what: Order, hear: (words: string) => void = () => {}): Promise<Outcome> {
+  const answer = await request("/deploy", { method: "POST", body: what });
+  const reader = answer.body?.pipeThrough(new TextDecoderStream()).getReader();
+  const outcome: Outcome = { error: "The connection closed before the operation finished. It continues on the manager.", warnings: [], templates: [] };
+  let [text, rest] = ["", ""];
+  for (let part = await reader?.read(); part && !part.done; part = await reader?.read()) {
+    const lines = (rest + part.value).split("\n");
+    rest = lines.pop() ?? "";
+    for (const event of lines.map((line): WorkerEvent => JSON.parse(line))) {
+      if (event.Type === "log") text += event.Value;
+      else if (event.Type === "template") outcome.templates.push(event.Value);
+      else if (event.Type === "succeeded") outcome.error = "";
+      else if (event.Type === "failed") {
+        outcome.error = event.Value;
+        text += `${event.Value}\n`;
+      } else {
+        outcome.warnings.push(event.Value);
+        text += `WARNING: ${event.Value}\n`;
+      }
+    }
+    hear(text);
+  }
+  return outcome;
+}
+
+/** Sends a deployment request and reports the latest progress line. Returns the warnings. */
 export async function carryOut(what: Order, say: (words: string) => void): Promise<string> {
-  let lines: string[] = [];
-  const isDone = await order(what, (words) => {
-    lines = words.trimEnd().split("\n");
-    say(lines.at(-1) ?? "");
-  });
-  if (!isDone) throw new Error(lines.slice(-3).join("\n") || "The operation failed.");
-  return lines.filter((line) => / (?:was|were) not removed\b/.test(line)).join("\n");
+  const { error, warnings } = await order(what, (words) => say(words.trimEnd().split("\n").at(-1) ?? ""));
+  if (error) throw new Error(error);
+  return warnings.join("\n");
 }
 
 function button(verb: string, name: string, text: string, command: string, run: Question["run"]) {

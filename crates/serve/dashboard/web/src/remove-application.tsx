@@ -51,6 +51,7 @@ function askToRemove(name: string, { parts, volumes, repository }: Belongings, c
         {repository && <p class="banner">The next commit will deploy this application again. To prevent that, first remove the Git repository {repository} on the Git page.</p>}
         <p>The following will be removed:</p>
         <ul class="dots">{parts.map((part) => <li key={part}>{part}</li>)}</ul>
+        <p>Generated passwords are removed only with the volumes, and objects that others use are kept.</p>
         {lost.value && <p>{lost.value}</p>}
       </>
     ),

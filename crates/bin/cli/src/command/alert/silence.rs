@@ -1,11 +1,11 @@
 //! `gantry alert silence`
 
-use crate::command::compose::project::ensure_cluster;
 use crate::command::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::monitoring::GetStatus;
 use gantry_endpoints::resources::PutResource;
 use gantry_model::duration;
@@ -103,7 +103,7 @@ async fn list(context: &Context) -> Result<List> {
         ("COMMENT", "Comment"),
     ];
     let mut list = List::new(&columns, "ID");
-    for stored in resource::list(Silence::KIND, &[], context).await? {
+    for stored in context.client.resources(Silence::KIND, &[]).await? {
         // A malformed silence has no effect and raises the InvalidResource alert.
         let Ok(silence) = from_value::<Silence>(&stored.spec) else { continue };
         list.push([

@@ -3,12 +3,11 @@
 //! Images are untrusted, so every path is resolved beneath the destination. Extracted files are owned by the
 //! current user, unless [`Owners::Archive`] is used.
 
-use super::layers::{Target, clean};
 use gantry_linux::root::{FileTime, Links, Owner, Root};
 use std::ffi::OsStr;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use tar::{Entry, EntryType};
 
 /// Who owns the extracted files.
@@ -23,7 +22,7 @@ pub enum Owners {
 
 /// Extracts a tar archive of a root file system.
 pub fn unpack_rootfs(archive: impl Read, root: &Root, owners: Owners) -> io::Result<()> {
-    let mut unpacker = Unpacker { owners, ..Unpacker::new(root) };
+    let mut unpacker = Unpacker { root, owners, dirs: Vec::new() };
     let mut archive = tar::Archive::new(EndMarked(archive));
     for entry in archive.entries()? {
         let mut entry = entry?;
@@ -33,6 +32,25 @@ pub fn unpack_rootfs(archive: impl Read, root: &Root, owners: Owners) -> io::Res
         unpacker.put(&path, link.as_deref(), &mut entry)?;
     }
     unpacker.finish()
+}
+
+/// Converts `path` to a normalized path relative to the root. Returns `None` if `path` is the root itself.
+/// Fails if `path` contains `..`.
+fn clean(path: &Path) -> io::Result<Option<PathBuf>> {
+    let mut clean = PathBuf::new();
+    for part in path.components() {
+        match part {
+            Component::Normal(name) => clean.push(name),
+            Component::ParentDir => {
+                return Err(io::Error::other(format!(
+                    "path {} escapes the destination directory",
+                    path.display()
+                )));
+            }
+            _ => {}
+        }
+    }
+    Ok((!clean.as_os_str().is_empty()).then_some(clean))
 }
 
 /// Reports the end of the input as an error. A complete archive ends with a marker, at which reading stops,
@@ -49,7 +67,7 @@ impl<R: Read> Read for EndMarked<R> {
 }
 
 /// Extracts files into a directory, leaving unrelated files untouched.
-pub struct Unpacker<'a> {
+struct Unpacker<'a> {
     root: &'a Root,
     owners: Owners,
     /// Directory modes and timestamps, deferred until all files have been extracted.
@@ -57,13 +75,8 @@ pub struct Unpacker<'a> {
 }
 
 impl Unpacker<'_> {
-    /// Creates an unpacker that writes beneath `root`.
-    pub fn new(root: &Root) -> Unpacker<'_> {
-        Unpacker { root, owners: Owners::Caller, dirs: Vec::new() }
-    }
-
     /// Applies the deferred directory modes and timestamps.
-    pub fn finish(mut self) -> io::Result<()> {
+    fn finish(mut self) -> io::Result<()> {
         // Process children before their parents.
         self.dirs.sort_by(|(a, ..), (b, ..)| b.cmp(a));
         for (path, mode, time) in self.dirs {
@@ -112,9 +125,8 @@ impl Unpacker<'_> {
             _ => Ok(()),
         }
     }
-}
 
-impl Target for Unpacker<'_> {
+    /// Writes one entry. For a hard link, `link` is the path of a previously written file.
     fn put(&mut self, path: &Path, link: Option<&Path>, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
         let header = entry.header().clone();
         let mode = header.mode()? & if self.owners == Owners::Archive { 0o7777 } else { 0o1777 };
@@ -154,19 +166,40 @@ impl Target for Unpacker<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::layers::merge;
-    use super::super::layers::tests::{image, tarball};
     use super::*;
-    use std::io::Write;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-    fn unpack(dir: &Path, layers: &[Vec<u8>]) -> Result<(), String> {
-        let mut file = tempfile::tempfile().unwrap();
-        file.write_all(&image(layers)).unwrap();
-        let root = Root::open(dir).unwrap();
-        let mut unpacker = Unpacker::new(&root);
-        merge(&file, &mut unpacker).map_err(|e| e.sentence())?;
-        unpacker.finish().map_err(|e| e.to_string())
+    /// Builds a tar archive from names and contents. `a/` is a directory and `a -> b` is a hard link.
+    fn tarball(entries: &[(&str, &str)]) -> Vec<u8> {
+        let mut builder = tar::Builder::new(Vec::new());
+        for (name, text) in entries {
+            let mut header = tar::Header::new_gnu();
+            header.set_mode(if name.ends_with('/') { 0o555 } else { 0o644 });
+            header.set_mtime(1_000_000_000);
+            header.set_uid(0);
+            header.set_gid(0);
+            match name.split_once(" -> ") {
+                Some((name, target)) => {
+                    header.set_entry_type(EntryType::Link);
+                    header.set_size(0);
+                    builder.append_link(&mut header, name, target).unwrap();
+                }
+                None => {
+                    header.set_entry_type(if name.ends_with('/') {
+                        EntryType::Directory
+                    } else {
+                        EntryType::Regular
+                    });
+                    header.set_size(text.len() as u64);
+                    builder.append_data(&mut header, name, text.as_bytes()).unwrap();
+                }
+            }
+        }
+        builder.into_inner().unwrap()
+    }
+
+    fn unpack(dir: &Path, archive: &[u8]) -> Result<(), String> {
+        unpack_rootfs(archive, &Root::open(dir).unwrap(), Owners::Caller).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -175,10 +208,8 @@ mod tests {
         let at = |name: &str| dir.path().join(name);
         std::fs::write(at("mine"), "mine").unwrap();
         std::fs::write(at("app"), "old").unwrap();
-        let lower = tarball(&[("d/", ""), ("d/f", "1")]);
-        let upper =
-            tarball(&[("d/", ""), ("d/g", "2"), ("d/h -> d/g", ""), ("app", "new"), (".wh.mine", "")]);
-        unpack(dir.path(), &[lower, upper]).unwrap();
+        let archive = tarball(&[("d/", ""), ("d/f", "1"), ("d/g", "2"), ("d/h -> d/g", ""), ("app", "new")]);
+        unpack(dir.path(), &archive).unwrap();
         let read = |name: &str| std::fs::read_to_string(at(name)).unwrap();
         assert_eq!([read("mine"), read("app"), read("d/f"), read("d/h")], ["mine", "new", "1", "2"]);
         let metadata = at("d").metadata().unwrap();
@@ -204,7 +235,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(outside.path(), dir.path().join("way")).unwrap();
         // Resolved beneath the destination, the symlink is dangling.
-        assert!(unpack(dir.path(), &[tarball(&[("way/file", "x")])]).is_err());
+        assert!(unpack(dir.path(), &tarball(&[("way/file", "x")])).is_err());
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
 
         let mut bad = tarball(&[("aa/file", "x")]);
@@ -216,6 +247,6 @@ mod tests {
             .map(|(at, b)| if (148..156).contains(&at) { 32 } else { u32::from(*b) })
             .sum();
         bad[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-        assert!(unpack(dir.path(), &[bad]).unwrap_err().contains("escapes the destination directory"));
+        assert!(unpack(dir.path(), &bad).unwrap_err().contains("escapes the destination directory"));
     }
 }

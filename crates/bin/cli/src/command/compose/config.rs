@@ -1,6 +1,6 @@
 //! `gantry compose config`
 
-use super::{Files, digests, remote, warn};
+use super::{Files, digests, remote};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
@@ -107,7 +107,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     } else {
         let LoadedProject { mut project, unset } =
             remote::with_copies(|here| load(&request, here), context).await?;
-        warn(&unset);
+        remote::warn_unset(&unset, context);
         if arguments.resolve_image_digests || arguments.lock_image_digests {
             digests::pin(&mut project, context).await?;
         }

@@ -1,8 +1,8 @@
 //! `gantry compose events`: streams an application's container events from all nodes in Docker Compose's
 //! format.
 
+use super::Files;
 use super::containers::{self, Nodes};
-use super::{Files, project};
 use crate::command::system::events::{follow, query, sentence, time};
 use crate::context::Context;
 use crate::error::Result;
@@ -34,7 +34,7 @@ pub struct Arguments {
 
 /// Prints events as they happen.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files, context).await?;
+    let name = files.name(context).await?;
     let filters = [containers::filters(&name).as_slice(), &["type=container".to_owned()]].concat();
     let query = query(arguments.since.as_deref(), arguments.until.as_deref(), &filters)?;
     let print = |event: &Value| {

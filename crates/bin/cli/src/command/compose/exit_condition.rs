@@ -3,14 +3,13 @@
 
 use super::logs;
 use super::wait::{ContainerExit, ends, newest};
-use super::{Files, project, rm, stop};
-use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
 use futures_util::StreamExt;
 use gantry_compose::Project;
 use gantry_compose::model::Condition;
+use gantry_deploy::{lifecycle, project, removal};
 use std::collections::BTreeSet;
 
 /// Flags that stop the application when a container exits.
@@ -35,8 +34,8 @@ impl ExitCondition {
         !self.abort_on_container_exit && !self.abort_on_container_failure && self.exit_code_from.is_none()
     }
 
-    /// Removes the services left by a previous run, so that their exited containers do not trigger the exit
-    /// condition.
+    /// Removes the project's services that a previous run has left stopped, so that their exited containers
+    /// do not trigger the exit condition.
     pub async fn prepare(&self, project: &Project, context: &Context) -> Result<()> {
         if let Some(unknown) =
             self.exit_code_from.as_ref().filter(|name| !project.services.contains_key(*name))
@@ -44,11 +43,16 @@ impl ExitCondition {
             return Err(Error::invalid(format!("--exit-code-from: no such service: {unknown}")));
         }
         // Listing fails on a node that is not yet in a cluster, which has no services.
-        if project::services(&project.name, context).await.unwrap_or_default().is_empty() {
+        let mut deployed = project::services(&project.name, context).await.unwrap_or_default();
+        deployed.retain(|service| project.services.contains_key(project::key(service)));
+        if !deployed.is_empty() {
+            super::rm::retain_stopped(&project.name, &mut deployed, context).await?;
+        }
+        if deployed.is_empty() {
             return Ok(());
         }
-        let words = ["--force", "--stop"].map(str::to_owned).to_vec();
-        rm::run(parse(words)?, Files::named(project.name.clone()), context).await
+        let services = Some(deployed.iter().map(|service| project::key(service).to_owned()).collect());
+        removal::run(&project.name, removal::Options { services, ..Default::default() }, context).await
     }
 
     /// Streams logs until the exit condition is met.
@@ -68,6 +72,7 @@ impl ExitCondition {
             others.any(|on| on.condition == Condition::Completed)
         };
         let mut found = newest(&project.name, &[], context).await.unwrap_or_default();
+        found.retain(|end| project.services.contains_key(&end.service));
         let mut running: BTreeSet<String> =
             found.iter().filter(|end| end.is_running).map(|end| end.service.clone()).collect();
         match &outcome {
@@ -75,7 +80,12 @@ impl ExitCondition {
             Ok(()) => found.retain(|end| {
                 self.exit_code_from.as_ref() == Some(&end.service) || !is_awaited(&end.service)
             }),
-            Err(_) => found.retain(|end| !end.is_running && end.code != 0),
+            // A container with a port that exits before it listens fails the deployment even with code 0.
+            Err(Error::Stream(_)) => found.retain(|end| {
+                !end.is_running && (end.code != 0 || self.exit_code_from.as_ref() == Some(&end.service))
+            }),
+            // The deployment was refused, so any exit is from an earlier run.
+            Err(_) => found.clear(),
         }
         if found.is_empty() {
             return outcome;
@@ -90,8 +100,10 @@ impl ExitCondition {
                 running.remove(&service);
                 // Leave exited containers in place because their logs may not have been read yet.
                 if first.is_none() && !running.is_empty() {
-                    let words = ["--quiet".to_owned()].into_iter().chain(running.clone()).collect();
-                    stop::stop(parse(words)?, Files::named(project.name.clone()), context).await?;
+                    let mut options = lifecycle::Options::default();
+                    options.request.services.extend(running.clone());
+                    lifecycle::run(&project.name, lifecycle::Action::Stop, options, &context.quiet(true))
+                        .await?;
                 }
                 first.get_or_insert(code);
                 if self.exit_code_from.as_ref().is_none_or(|wanted| *wanted == service) {

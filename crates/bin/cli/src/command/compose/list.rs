@@ -1,6 +1,5 @@
 //! `gantry compose ls`: lists the cluster's applications.
 
-use super::labels::LABEL_FILES;
 use super::project::key;
 use crate::client::{Call, Query};
 use crate::context::Context;
@@ -9,6 +8,7 @@ use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use clap::Args;
 use gantry_compose::application::LABEL_STACK;
+use gantry_deploy::labels::LABEL_FILES;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

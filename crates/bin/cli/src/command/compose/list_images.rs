@@ -1,6 +1,6 @@
 //! `gantry compose images`: lists the images of an application's containers across all nodes.
 
-use super::{Files, containers, project};
+use super::{Files, containers};
 use crate::client::image_path;
 use crate::context::Context;
 use crate::error::Result;
@@ -31,7 +31,7 @@ pub struct Arguments {
 
 /// Lists the images.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files, context).await?;
+    let name = files.name(context).await?;
     let mut images = Vec::new();
     for (container, node) in containers::current(&containers::filters(&name), context).await? {
         let service = container.labels.get(LABEL_SERVICE);

@@ -67,7 +67,7 @@ struct Writer {
 
 /// Prints the logs of the selected services.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files, context).await?;
+    let name = files.name(context).await?;
     if arguments.follow {
         return until(&name, &arguments, std::future::pending::<Result<()>>(), context).await.map(drop);
     }
@@ -82,7 +82,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
 /// `gantry job logs`.
 async fn width(name: &str, arguments: &Arguments, context: &Context) -> Result<usize> {
     let chosen = project::chosen(name, &arguments.services, context).await?;
-    project::mention_jobs(&chosen, "logs");
+    super::mention_jobs(&chosen, "logs");
     Ok(chosen.iter().map(|service| project::key(service).len() + 2).max().unwrap_or_default())
 }
 

@@ -6,7 +6,7 @@
 
 use super::images::ImageOptions;
 use super::local_host::LocalHost;
-use super::{Files, images, project, single_container, up};
+use super::{Files, images, single_container, up};
 use crate::client::{Call, Query, frames};
 use crate::command::image::{load, with_tag};
 use crate::command::parse;
@@ -18,6 +18,7 @@ use crate::terminal::interrupted;
 use clap::Args;
 use gantry_compose::model::MountKind;
 use gantry_compose::{Host, Project, ReadError, Variables};
+use gantry_deploy::up::Options;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read, Write};
@@ -88,10 +89,10 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     if let Some(service) = &arguments.service {
         return single_container::export(service, arguments.index, arguments.output, files, context).await;
     }
-    let recorder = Recorder::default();
+    let (context, recorder) = (&context.quiet(arguments.quiet), Recorder::default());
     let project = gantry_compose::load(&files.request(Vec::new())?, &recorder)?.project;
-    let options = ImageOptions { quiet: arguments.quiet, needs_tags: true, ..ImageOptions::default() };
-    images::find(&project, &options, context).await?;
+    let options = ImageOptions { needs_tags: true, ..ImageOptions::default() };
+    images::find(&project, &options, &mut String::new(), context).await?;
     let mounted = images::find_mounted(&project, &options, context).await?.into_keys();
     let output = arguments.output.unwrap_or_else(|| PathBuf::from(format!("{}.tar", project.name)));
     let mut packed = Vec::new();
@@ -181,7 +182,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let StagedPackage { name, partial, .. } = &unpacked;
     remember(partial.path(), name, &arguments.set)?;
     // Report missing variables before installing anything.
-    let read = project::read(Files::of_dir(partial.path(), name.clone()), Vec::new(), context).await;
+    let read = Files::of_dir(partial.path(), name.clone()).load(Vec::new(), context).await;
     let project = read.map_err(|error| match error {
         Error::Compose(_) => {
             Error::Stream(format!("{}\nSet variables with --set NAME=VALUE", error.sentence()))
@@ -208,9 +209,10 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     if let Some(advice) = advice {
         return Err(Error::Stream(advice));
     }
-    let mut words = vec!["--no-build".to_owned(), "--pull=missing".to_owned()];
-    words.extend(arguments.quiet.then(|| "--quiet".to_owned()));
-    up::run(parse(words)?, Files::of_dir(&dir, name), context).await
+    let images =
+        ImageOptions { no_build: true, pull: images::policy(Some("missing"))?, ..ImageOptions::default() };
+    let project = Files::of_dir(&dir, name).load(Vec::new(), context).await?;
+    up::deploy(project, Options { images, ..Options::default() }, &context.quiet(arguments.quiet)).await
 }
 
 /// An application unpacked into a staging directory next to its destination.

@@ -89,7 +89,7 @@ pub struct Port {
 
 /// Copies files between this machine and containers.
 pub async fn copy(arguments: Copy, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files, context).await?;
+    let name = files.name(context).await?;
     let service = |text: &str| match text.split_once(':') {
         Some((service, path)) if !text.starts_with(['/', '.']) => Some((service.to_owned(), path.to_owned())),
         _ => None,
@@ -147,7 +147,7 @@ async fn found(name: &str, service: &str, all: bool, context: &Context) -> Resul
 
 /// Prints the processes of containers.
 pub async fn top(arguments: Services, files: Files, context: &Context) -> Result<()> {
-    for (name, container) in containers::of_services(files, &arguments.services, context).await? {
+    for (name, container) in of_services(files, &arguments.services, context).await? {
         table::line(&name);
         top::run(parse(vec![container.id])?, &container.node).await?;
         table::line("");
@@ -157,7 +157,7 @@ pub async fn top(arguments: Services, files: Files, context: &Context) -> Result
 
 /// Displays resource usage statistics for the services' containers.
 pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files, context).await?;
+    let name = files.name(context).await?;
     let query = Query::new().flag("all", arguments.all).filters(&containers::filters(&name))?;
     let mut found = Vec::new();
     for node in Nodes::all(context).await? {
@@ -175,7 +175,7 @@ pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<
 
 /// Pauses the services' containers.
 pub async fn pause(arguments: Services, files: Files, context: &Context) -> Result<()> {
-    for (_, container) in containers::of_services(files, &arguments.services, context).await? {
+    for (_, container) in of_services(files, &arguments.services, context).await? {
         pause::run(parse(vec![container.id])?, &container.node).await?;
     }
     Ok(())
@@ -183,7 +183,7 @@ pub async fn pause(arguments: Services, files: Files, context: &Context) -> Resu
 
 /// Unpauses the services' containers.
 pub async fn unpause(arguments: Services, files: Files, context: &Context) -> Result<()> {
-    for (_, container) in containers::of_services(files, &arguments.services, context).await? {
+    for (_, container) in of_services(files, &arguments.services, context).await? {
         unpause::run(parse(vec![container.id])?, &container.node).await?;
     }
     Ok(())
@@ -192,9 +192,9 @@ pub async fn unpause(arguments: Services, files: Files, context: &Context) -> Re
 /// Sends a signal to containers.
 pub async fn kill(arguments: Kill, files: Files, context: &Context) -> Result<()> {
     if arguments.remove_orphans {
-        resources::remove_orphans(&project::read(files.clone(), Vec::new(), context).await?, context).await?;
+        resources::remove_orphans(&files.clone().load(Vec::new(), context).await?, context).await?;
     }
-    for (_, container) in containers::of_services(files, &arguments.services, context).await? {
+    for (_, container) in of_services(files, &arguments.services, context).await? {
         kill::run(parse(vec![format!("--signal={}", arguments.signal), container.id])?, &container.node)
             .await?;
     }
@@ -203,7 +203,7 @@ pub async fn kill(arguments: Kill, files: Files, context: &Context) -> Result<()
 
 /// Prints the published address of a service port.
 pub async fn port(arguments: Port, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files, context).await?;
+    let name = files.name(context).await?;
     let services = project::chosen(&name, std::slice::from_ref(&arguments.service), context).await?;
     let ports = services.iter().flat_map(|service| service.list("Endpoint.Ports"));
     let fits = |port: &&Value| {
@@ -221,4 +221,21 @@ pub async fn port(arguments: Port, files: Files, context: &Context) -> Result<()
         return Err(Error::NoPort { port, container: arguments.service });
     }
     Ok(())
+}
+
+/// Returns the running containers of the services in `wanted`. If `wanted` is empty, includes all services.
+/// Each container is paired with a display name such as `web-1`.
+async fn of_services(
+    files: Files,
+    wanted: &[String],
+    context: &Context,
+) -> Result<Vec<(String, containers::Container)>> {
+    let name = files.name(context).await?;
+    let mut all = Vec::new();
+    for service in project::chosen(&name, wanted, context).await? {
+        let key = project::key(&service);
+        let running = containers::of_application(&name, key, context).await?;
+        all.extend(running.into_iter().map(|container| (format!("{key}-{}", container.number), container)));
+    }
+    Ok(all)
 }

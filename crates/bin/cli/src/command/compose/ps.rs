@@ -50,13 +50,13 @@ pub struct Arguments {
 
 /// Lists the containers.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let (name, project) = project::named(files, context).await?;
+    let (name, project) = files.find(context).await?;
     let mut chosen = project::chosen(&name, &arguments.services, context).await?;
     if let Some(project) = project.filter(|_| !arguments.orphans) {
         let is_known = |key: &str| project.services.contains_key(key) || project.disabled.contains_key(key);
         chosen.retain(|service| is_known(project::key(service)));
     }
-    project::mention_jobs(&chosen, "history");
+    super::mention_jobs(&chosen, "history");
     let mut states: BTreeSet<&str> = arguments.status.iter().map(String::as_str).collect();
     for filter in &arguments.filter {
         let bad = || Error::invalid(format!("--filter {filter:?}: expected status=STATE"));

@@ -2,8 +2,8 @@
 //! `-f oci://NAME`. Variables are not interpolated.
 
 use super::unsupported::refuse;
-use super::{Files, digests, project, pull, remote};
-use crate::command::{parse, prompt};
+use super::{Files, digests, pull, remote};
+use crate::command::prompt;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
@@ -47,7 +47,7 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let export = "not supported; use `gantry compose export` to bundle an application with its images";
     refuse(&[(arguments.app, "--app", export)])?;
-    let mut project = project::read(files.clone(), Vec::new(), context).await?;
+    let mut project = files.clone().load(Vec::new(), context).await?;
     check_variables(&project, arguments.with_env)?;
     let dirs = own_dirs(&project);
     if !dirs.is_empty() && !arguments.yes {
@@ -64,7 +64,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         pinned.map(|(key, service)| (key.clone(), service.image.clone())).collect();
     let request = files.clone().request(Vec::new())?;
     let made = remote::with_copies(|here| portable(&request, &images, here), context).await?;
-    pull::push(parse(Vec::new())?, files, context).await?;
+    pull::push(pull::Push::default(), files, context).await?;
     let config = (arguments.oci_version == "1.0").then(|| OLD_CONFIG.to_owned());
     let artifact = Artifact {
         kind: ARTIFACT_TYPE.to_owned(),

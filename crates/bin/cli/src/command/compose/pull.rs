@@ -1,13 +1,15 @@
 //! `gantry compose pull`, `push` and `build`: manage an application's images without deploying it.
 
-use super::json_progress::Operation;
 use super::unsupported::refuse;
-use super::{Files, images, preview, project};
+use super::{Files, images, preview};
+use crate::command::build::subrequest::Subrequest;
 use crate::command::image::push;
 use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
+use gantry_client::build::{BuildOutcome, Options};
+use gantry_client::event::Operation;
 use gantry_compose::Project;
 use std::collections::BTreeSet;
 
@@ -43,7 +45,7 @@ pub struct Pull {
 }
 
 /// Arguments of `push`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Push {
     /// Ignore images that fail to push
     #[arg(long)]
@@ -117,7 +119,7 @@ pub struct Build {
 
 /// Pulls the images of services that have no `build` section.
 pub async fn pull(arguments: Pull, files: Files, context: &Context) -> Result<()> {
-    let is_quiet = arguments.quiet || files.is_quiet();
+    let context = &context.quiet(arguments.quiet);
     let project = chosen(files, arguments.services, arguments.include_deps, context).await?;
     let pulled = project.services.iter().filter(|(_, service)| service.build.is_none());
     let (own, any): (BTreeSet<String>, _) = (project.images().collect(), String::new());
@@ -131,10 +133,10 @@ pub async fn pull(arguments: Pull, files: Files, context: &Context) -> Result<()
             return Ok(());
         }
         if arguments.dry_run {
-            preview::print(Operation::Pull, "Image", image);
+            preview::report(Operation::Pull, "Image", image, context);
             return Ok(());
         }
-        let pulled = images::pull(&project, image, platform, is_quiet, context).await;
+        let pulled = images::pull(&project, image, platform, context).await;
         pulled.map_err(|error| ImageError { image: image.clone(), error })
     };
     all(images, pull, arguments.ignore_pull_failures).await
@@ -148,7 +150,7 @@ async fn chosen(
     with_needed: bool,
     context: &Context,
 ) -> Result<Project> {
-    let mut project = project::read(files, services.clone(), context).await?;
+    let mut project = files.load(services.clone(), context).await?;
     project.services.retain(|key, _| with_needed || services.is_empty() || services.contains(key));
     Ok(project)
 }
@@ -180,7 +182,7 @@ async fn all<I>(
 
 /// Pushes all tags of the services that have both `build` and `image`.
 pub async fn push(arguments: Push, files: Files, context: &Context) -> Result<()> {
-    let is_quiet = arguments.quiet || files.is_quiet();
+    let context = &context.quiet(arguments.quiet);
     let project = chosen(files, arguments.services, arguments.include_deps, context).await?;
     let built = project.services.values().filter(|service| !service.image.is_empty());
     let images: BTreeSet<&String> = built
@@ -188,7 +190,8 @@ pub async fn push(arguments: Push, files: Files, context: &Context) -> Result<()
         .flatten()
         .collect();
     let push = async |image: &String| {
-        let words = is_quiet.then(|| "--quiet".to_owned()).into_iter().chain([image.clone()]).collect();
+        let words =
+            context.is_quiet.then(|| "--quiet".to_owned()).into_iter().chain([image.clone()]).collect();
         let pushed = async { push::run(parse(words)?, context).await };
         pushed.await.map_err(|error| ImageError { image: image.clone(), error })
     };
@@ -208,25 +211,27 @@ pub async fn build(arguments: Build, files: Files, context: &Context) -> Result<
         ),
         (arguments.print, "--print", print),
     ])?;
-    let is_quiet = arguments.quiet || files.is_quiet();
-    let project = project::read(files.clone(), arguments.services.clone(), context).await?;
-    let switches =
-        [("--no-cache", arguments.no_cache), ("--pull", arguments.pull), ("--check", arguments.check)];
-    let switches = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(flag, _)| flag.to_owned());
-    let values = arguments.build_arg.iter().map(|value| format!("--build-arg={value}"));
-    let keys = arguments.ssh.iter().map(|keys| format!("--ssh={keys}"));
-    let statements = [("provenance", &arguments.provenance), ("sbom", &arguments.sbom)];
-    let statements =
-        statements.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?)));
-    let flags: Vec<String> = switches.chain(values).chain(keys).chain(statements).collect();
-    for key in images::order(&project) {
-        if project.services.get(&key).is_some_and(|service| service.build.is_some()) {
-            images::build(&project, &key, is_quiet, &flags, context).await?;
+    let context = &context.quiet(arguments.quiet);
+    let project = files.clone().load(arguments.services.clone(), context).await?;
+    let check = Subrequest::parse(if arguments.check { "check" } else { "build" })?;
+    // Flags override the Compose file.
+    let apply_flags = |options: &mut Options| {
+        (options.no_cache, options.pull) =
+            (options.no_cache || arguments.no_cache, options.pull || arguments.pull);
+        options.build_arg.extend_from_slice(&arguments.build_arg);
+        options.ssh.extend_from_slice(&arguments.ssh);
+        options.provenance = arguments.provenance.clone().or(options.provenance.take());
+        options.sbom = arguments.sbom.clone().or(options.sbom.take());
+        options.subrequest = check.as_ref().map(|it| it.id);
+    };
+    for key in images::order(&project).iter().filter(|key| project.services[*key].build.is_some()) {
+        let built = images::build::run(&project, key, apply_flags, &mut String::new(), context).await?;
+        if let (BuildOutcome::Report(report), Some(check)) = (built, &check) {
+            check.answer(&report)?;
         }
     }
     if !arguments.push {
         return Ok(());
     }
-    let quiet = is_quiet.then(|| "--quiet".to_owned());
-    push(parse(quiet.into_iter().chain(arguments.services).collect())?, files, context).await
+    push(Push { services: arguments.services, ..Push::default() }, files, context).await
 }

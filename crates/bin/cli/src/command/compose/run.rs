@@ -1,7 +1,7 @@
 //! `gantry compose run`: runs a command in a one-off container with a service's configuration.
 
 use super::images::{self, ImageOptions};
-use super::{Files, project, resources, up};
+use super::{Files, resources, up};
 use crate::client::Query;
 use crate::command::container::settings::Settings;
 use crate::command::container::{path, run};
@@ -12,6 +12,7 @@ use crate::session::{self, Streams};
 use crate::table;
 use crate::terminal::{stdin_is_terminal, stdout_is_terminal};
 use clap::Args;
+use gantry_deploy::up::Options;
 use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer};
 use gantry_model::pull_auth::PullAuth;
 use gantry_model::service::{PublishMode, ServiceSpec};
@@ -104,10 +105,10 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let (service, command) =
         arguments.service_and_command.split_first().ok_or_else(|| Error::invalid("no service specified"))?;
-    let is_quiet = arguments.quiet || files.is_quiet();
-    let mut project = project::read(files.clone(), vec![service.clone()], context).await?;
+    let context = &context.quiet(arguments.quiet);
+    let mut project = files.clone().load(vec![service.clone()], context).await?;
     if arguments.remove_orphans {
-        resources::remove_orphans(&project::read(files.clone(), Vec::new(), context).await?, context).await?;
+        resources::remove_orphans(&files.clone().load(Vec::new(), context).await?, context).await?;
     }
     let needs: Vec<String> = project
         .services
@@ -115,20 +116,19 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         .map(|found| found.depends_on.keys().cloned().collect())
         .unwrap_or_default();
     if !arguments.no_deps && !needs.is_empty() {
-        let quiet = is_quiet.then(|| "--quiet".to_owned());
-        up::run(parse(quiet.into_iter().chain(needs).collect())?, files, context).await?;
+        let project = files.load(needs.clone(), context).await?;
+        up::deploy(project, Options { services: needs, ..Options::default() }, context).await?;
     }
     // Keep provider services, which supply this service's connection variables.
     project.services.retain(|name, other| name == service || other.provider.is_some());
     let options = ImageOptions {
         build: arguments.build,
         pull: images::policy(arguments.pull.as_deref())?,
-        quiet: is_quiet,
         quiet_pull: arguments.quiet_pull,
         quiet_build: arguments.quiet_build,
         ..ImageOptions::default()
     };
-    let mut application = up::prepare(&mut project, &options, context).await?;
+    let mut application = gantry_deploy::up::prepare(&mut project, &options, context).await?;
     let mut spec = application.services.remove(service).unwrap_or_default();
     // This label makes the bind mounts' node pinning apply. The pinned node may need credentials to pull the
     // image.
@@ -170,7 +170,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         stdin: true,
         stdout: true,
         stderr: true,
-        detach_keys: context.detach_keys(None)?,
+        detach_keys: crate::terminal::configured_detach_keys(None, context)?,
     };
     let proxy = (!is_interactive).then(|| session::proxy_signals(context.client.clone(), created.id.clone()));
     let result = run::run_attached(&created.id, streams, arguments.rm, context).await;

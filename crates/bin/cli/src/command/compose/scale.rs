@@ -1,12 +1,12 @@
 //! `gantry compose scale`: changes replica counts until the next `gantry up`.
 
-use super::deployment::{Deployments, IfRunning};
-use super::{Files, project};
+use super::Files;
 use crate::command::service::scale;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 use gantry_compose::application::service_name;
+use gantry_deploy::deployment::{Deployments, IfRunning};
 
 /// Arguments of `gantry compose scale`.
 #[derive(Debug, Args)]
@@ -21,8 +21,8 @@ pub struct Arguments {
 
 /// Scales the services and waits for them to converge.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files, context).await?;
-    Deployments::new(&name, false, context).idle(IfRunning::Wait).await?;
+    let name = files.name(context).await?;
+    Deployments::new(&name, context).idle(IfRunning::Wait).await?;
     let scale = |text: &String| match text.split_once('=') {
         Some((service, count)) => format!("{}={count}", service_name(&name, service)),
         None => text.clone(),

@@ -1,8 +1,8 @@
 //! `gantry compose attach`, `commit` and `export SERVICE`. Each command acts on one container of a service.
 //! The container can be on any node.
 
+use super::Files;
 use super::containers::{self, Container};
-use super::{Files, project};
 use crate::command::container::{attach, commit, export};
 use crate::context::Context;
 use crate::error::Result;
@@ -42,7 +42,7 @@ async fn container(
     index: Option<usize>,
     context: &Context,
 ) -> Result<Container> {
-    let running = containers::of_application(&project::name(files, context).await?, service, context).await?;
+    let running = containers::of_application(&files.name(context).await?, service, context).await?;
     containers::chosen(service, running, index)
 }
 

@@ -1,461 +1,168 @@
 //! `gantry up`: deploys a Compose application to the cluster.
-//!
-//! The client loads the files, builds or pulls the images, submits the deployment, and follows its progress.
-//! The managers check it and create its networks, secrets and configs.
 
-mod arguments;
-
-pub use arguments::Arguments;
-
-use super::create::without_containers;
-use super::deployment::{Deployments, IfRunning, omit_large_contents};
+use super::exit_condition::ExitCondition;
 use super::images::{self, ImageOptions};
-use super::json_progress::{Operation, Status};
-use super::labels::{dependencies, mark, mark_network};
-use super::project::{self, key};
-use super::releases::Origin;
-use super::{
-    Files, compose_file, grace_period, models, preview, provider, resources, rm, unsupported::refuse, watch,
-};
-use crate::command::build;
-use crate::command::service::update::read_spec;
+use super::output::Output;
+use super::{Files, unsupported::refuse, watch};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
-use crate::table;
+use clap::Args;
 use gantry_compose::Project;
-use gantry_compose::application::{Application, Facts, application};
-use gantry_model::secret::DataSpec;
-use gantry_model::service::ServiceSpec;
-use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
-use gantry_resources::application::{Component, Recreate, SecretKey, give_containers};
-use gantry_resources::release::{ComposeFile, ReleaseFiles};
-use serde_json::Value;
-use std::collections::BTreeMap;
-use std::path::Path;
+use gantry_deploy::deployment::IfRunning;
+use gantry_deploy::up::{self, Options};
 
-/// The project directory of a file from the dashboard. It does not exist, so relative paths lead nowhere.
-const EDITOR_DIR: &str = "/run/gantry/dashboard";
+/// Arguments of `gantry up`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Build images before starting containers, even if they exist
+    #[arg(long)]
+    build: bool,
+    /// Don't build images, even if they are missing
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
+    /// Pull images before running: always, missing or never [default: each service's pull_policy]
+    #[arg(long, value_name = "WHEN")]
+    pull: Option<String>,
+    /// Recreate containers even if their configuration and image haven't changed
+    #[arg(long)]
+    force_recreate: bool,
+    /// Also recreate the containers of the selected services' dependencies
+    #[arg(long)]
+    always_recreate_deps: bool,
+    /// Don't start the selected services' dependencies
+    #[arg(long)]
+    no_deps: bool,
+    /// Remove services not defined in the Compose file
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Scale SERVICE to NUMBER replicas, overriding the Compose file
+    #[arg(long, value_name = "SERVICE=NUMBER")]
+    scale: Vec<String>,
+    /// Recreate anonymous volumes instead of keeping their data
+    #[arg(short = 'V', long)]
+    renew_anon_volumes: bool,
+    /// Shutdown timeout in seconds for replaced containers [default: each service's stop_grace_period]
+    #[arg(short, long, value_name = "SECONDS", allow_hyphen_values = true)]
+    timeout: Option<i64>,
+    /// Maximum duration in seconds to wait for all services to be running. Without this flag, the command
+    /// fails after a service has been unhealthy or restarting for 60 seconds
+    #[arg(long, value_name = "SECONDS")]
+    wait_timeout: Option<u64>,
+    /// Fail if a deployment of the application is running, instead of waiting for it
+    #[arg(long)]
+    no_wait_for_others: bool,
+    /// Cancel a running deployment of the application, instead of waiting for it
+    #[arg(long, conflicts_with = "no_wait_for_others")]
+    replace: bool,
+    /// Only print errors
+    #[arg(short, long)]
+    quiet: bool,
+    /// Pull without printing progress information
+    #[arg(long)]
+    quiet_pull: bool,
+    /// Suppress the build output
+    #[arg(long)]
+    quiet_build: bool,
+    /// Accepted for compatibility; applications always run in the background
+    #[arg(short, long, hide = true)]
+    detach: bool,
+    /// Accepted for compatibility; the command always waits for services to be running
+    #[arg(long, hide = true)]
+    wait: bool,
+    /// Don't start the services after creating them
+    #[arg(long)]
+    pub no_start: bool,
+    /// Only create missing services and leave existing ones unchanged
+    #[arg(long, conflicts_with = "force_recreate")]
+    no_recreate: bool,
+    /// Accepted for compatibility; the command never prompts
+    #[arg(short, long, hide = true)]
+    yes: bool,
+    /// Accepted for compatibility; output is never colored
+    #[arg(long, hide = true)]
+    no_color: bool,
+    #[arg(long, hide = true)]
+    menu: bool,
+    /// Watch source code and rebuild or refresh containers when files are updated
+    #[arg(short, long, conflicts_with_all = ["detach", "wait", "no_start"])]
+    watch: bool,
+    #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
+    until: ExitCondition,
+    /// Show what would change without applying it
+    #[arg(long)]
+    dry_run: bool,
+    /// Services to deploy, along with their dependencies [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
 
 /// Deploys or updates an application.
 pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let menu = "not supported. To sync file changes, use --watch. To open a web UI, run `gantry dashboard`";
     refuse(&[(arguments.menu, "--menu", menu)])?;
-    arguments.quiet |= files.is_quiet();
-    let project = project::read(files.clone(), arguments.services.clone(), context).await?;
-    let origin = Origin { text: project.dir.clone(), ..Origin::default() };
+    let context = &context.quiet(arguments.quiet);
+    let mut project = files.clone().load(arguments.services.clone(), context).await?;
+    scale(&mut project, &arguments.scale)?;
+    let options = arguments.options()?;
     let (until, output) = (std::mem::take(&mut arguments.until), std::mem::take(&mut arguments.output));
     let shown = output.services(&project)?;
     if !until.is_never() && !arguments.dry_run {
         until.prepare(&project, context).await?;
-        let outcome = run_project(arguments, project.clone(), origin, context).await;
+        let outcome = deploy(project.clone(), options, context).await;
         return until.run(&project, outcome, &output.lines(shown)?, context).await;
     }
     let goes_on = !arguments.dry_run && !arguments.no_start && !arguments.detach && !arguments.wait;
     let (watches, services) = (arguments.watch, arguments.services.clone());
-    run_project(arguments, project.clone(), origin, context).await?;
+    deploy(project.clone(), options, context).await?;
     if !goes_on {
         return Ok(());
     }
     let watched = async {
-        // Boxed because `watch` calls `up` recursively to rebuild.
-        let watch = || Box::pin(watch::run(watch::Arguments::after_up(services), files, context));
-        if watches { watch().await } else { Ok(()) }
+        if watches { watch::run(watch::Arguments::after_up(services), files, context).await } else { Ok(()) }
     };
     let followed =
         async { if output.is_asked() { output.follow(&project.name, shown, context).await } else { Ok(()) } };
     tokio::try_join!(watched, followed).map(drop)
 }
 
-/// Deploys exactly the services of a loaded project, always rebuilding their images.
-pub async fn deploy_project(project: Project, quiet: bool, origin: Origin, context: &Context) -> Result<()> {
-    let arguments = Arguments { build: true, remove_orphans: true, quiet, ..Arguments::default() };
-    run_project(arguments, project, origin, context).await
-}
-
-/// Deploys a Compose file from the dashboard's editor. A service whose image name is unchanged keeps its
-/// image, so that an edit does not undo a rollback.
-pub async fn deploy_file(name: String, file: ComposeFile, dry_run: bool, context: &Context) -> Result<()> {
-    let dir = Path::new(EDITOR_DIR);
-    let project = compose_file::read(Files::of_dir(dir, name), &file, context).await?;
-    project::check_data_is_durable(&project, dir)?;
-    let arguments = Arguments { remove_orphans: true, dry_run, input: Some(file), ..Arguments::default() };
-    run_project(arguments, project, Origin { text: "dashboard".to_owned(), ..Origin::default() }, context)
-        .await
-}
-
-async fn run_project(
-    arguments: Arguments,
-    mut project: Project,
-    origin: Origin,
-    context: &Context,
-) -> Result<()> {
-    if project.services.is_empty() {
-        return Err(Error::invalid(format!("application {} has no active services", project.name)));
-    }
-    if arguments.no_deps && !arguments.services.is_empty() {
-        // Keep provider dependencies: they start no containers, and their variables must be preserved.
-        let named = arguments.services.iter().filter_map(|name| project.services.get(name));
-        let is_provided =
-            |name: &&String| project.services.get(*name).is_some_and(|other| other.provider.is_some());
-        let provided: Vec<String> =
-            named.flat_map(|service| service.depends_on.keys()).filter(is_provided).cloned().collect();
-        let is_asked = |name: &String| arguments.services.contains(name) || provided.contains(name);
-        let (asked, others) = project.services.into_iter().partition(|(name, _)| is_asked(name));
-        project.services = asked;
-        // Mark the other services as disabled so that they are not treated as orphans.
-        project.disabled.extend::<BTreeMap<_, _>>(others);
-    }
-    scale(&mut project, &arguments.scale)?;
-    // Each download of a remote project replaces the previous copy.
-    let sources = crate::command::deploy::sources();
-    project::check_data_is_durable(&project, &std::fs::canonicalize(&sources).unwrap_or(sources))?;
-    let name = project.name.clone();
-    let deployments = Deployments::new(&name, arguments.quiet, context).with_files(&project);
-    if arguments.dry_run {
-        return dry_run(&arguments, &mut project, &deployments, context).await;
-    }
-    let loaded = project.clone();
-    let facts = gather_facts(&mut project, &arguments.image_options()?, context).await?;
-    let (arguments, origin, build_log) = (&arguments, &origin, build::take_log());
-    let mut up = Up {
-        arguments,
-        loaded,
-        project,
-        facts,
-        build_log,
-        has_warned: false,
-        origin,
-        deployments: &deployments,
-        context,
-    };
-    let response = deployments.when_due(arguments.if_running(), async || up.submit().await).await?;
-    for (secret, password) in &response.passwords {
-        let label = origin.shown_passwords.get(secret).unwrap_or(secret);
-        table::line(&format!("{label} (shown only once): {password}"));
-    }
-    if arguments.no_start {
-        response.warnings.iter().for_each(|warning| message!("WARNING: {warning}"));
-        Operation::Recreate.report_services(Status::Working, &response);
-        deployments.follow(&response, async { Ok(()) }).await?;
-        Operation::Recreate.report_services(Status::Done, &response);
-        return Ok(());
-    }
-    let addresses = deployments.finish(&response).await?;
-    // `gantry deploy` prints its own URL.
-    if !origin.has_made_file {
-        addresses.print();
-    }
-    Ok(())
-}
-
-/// State of a `gantry up` run after its images are resolved.
-struct Up<'a> {
-    arguments: &'a Arguments,
-    /// The project before credentials, models and providers were added to it.
-    loaded: Project,
-    project: Project,
-    facts: Facts,
-    build_log: String,
-    has_warned: bool,
-    origin: &'a Origin,
-    deployments: &'a Deployments<'a>,
-    context: &'a Context,
-}
-
-impl Up<'_> {
-    /// Submits the deployment. Fails with a conflict if another deployment was submitted first.
-    async fn submit(&mut self) -> Result<DeployResponse> {
-        let Self { arguments, deployments, context, .. } = *self;
-        let (name, if_running) = (self.project.name.clone(), arguments.if_running());
-        let (generation, secret_key, existing, ()) = tokio::try_join!(
-            deployments.generation(),
-            load_secret_key(&self.project, &mut self.facts, deployments),
-            project::services(&name, context),
-            resources::check_external(&self.project, context),
-        )?;
-        let removed = resources::lost(&self.project, &existing, arguments.remove_orphans);
-        let without_providers = provider::as_before(&self.project, &existing)?;
-        let (application, mut request) =
-            arguments.request(&without_providers, &self.facts, &existing, &removed)?;
-        if !std::mem::replace(&mut self.has_warned, true) {
-            warn(&application, arguments.quiet);
-        }
-        let large = omit_large_contents(&mut request.secrets, &mut request.configs);
-        (request.generation, request.secret_key) = (generation, secret_key);
-        let has_providers = self.project.services.values().any(|service| service.provider.is_some());
-        // These have effects before the submission, which a refused deployment must not have.
-        if has_providers || large.is_some() || arguments.timeout.is_some() || arguments.renew_anon_volumes {
-            let plan = deployments.check(&request).await?;
-            if deployments.idle(if_running).await? != generation {
-                return Box::pin(self.submit()).await;
-            }
-            if has_providers {
-                provider::provide(&mut self.project, arguments.quiet).await?;
-                request.services =
-                    arguments.request(&self.project, &self.facts, &existing, &removed)?.1.services;
-            }
-            if let Some(contents) = large {
-                let secret_key = request.secret_key.clone();
-                let base = DeployRequest { generation, secret_key, ..DeployRequest::default() };
-                request.generation = deployments.upload(&contents, &plan, base).await?;
-            }
-            let is_replaced = |key: &str| plan.services.get(key).is_some_and(|it| *it != ServiceChange::Keep);
-            grace_period::give(&name, is_replaced, arguments.timeout, context).await?;
-            if arguments.renew_anon_volumes {
-                rm::remove_nameless(&name, &request, arguments.timeout, context).await?;
-            }
-        }
-        for secret in &mut request.generated_secrets {
-            secret.show = self.origin.shown_passwords.contains_key(&secret.spec.name);
-        }
-        if let Some(source) = &mut request.release_source {
-            source.clone_from(&self.origin.text);
-            let (given, files) = (arguments.input.as_ref(), &self.facts.files);
-            let compose = compose_file::to_store(&self.loaded, given, files, &application.secrets);
-            request.release_files = ReleaseFiles { compose, build_log: self.build_log.clone() };
-        }
-        deployments.submit(DeployRequest { replace: if_running == IfRunning::Cancel, ..request }).await
-    }
-}
-
-/// Prints the changes that `up` would make. Fails if the deployment would be rejected.
-async fn dry_run(
-    arguments: &Arguments,
-    project: &mut Project,
-    deployments: &Deployments<'_>,
-    context: &Context,
-) -> Result<()> {
-    project::add_credentials(project, context)?;
-    let mut facts = project::facts(project, &project::info(context).await?, context).await?;
-    let missing = images::present(project, &mut facts, arguments.input.is_some(), context).await?;
-    load_secret_key(project, &mut facts, deployments).await?;
-    // Listing fails on a node that is not yet in a cluster, which has no services.
-    let existing = project::services(&project.name, context).await.unwrap_or_default();
-    let providers = project.services.iter().filter(|(_, service)| service.provider.is_some());
-    let project = &*provider::as_before(project, &existing)?;
-    let removed = resources::lost(project, &existing, arguments.remove_orphans);
-    let (application, mut request) = arguments.request(project, &facts, &existing, &removed)?;
-    warn(&application, false);
-    project::check_free(&project.name, context).await?;
-    resources::check_external(project, context).await?;
-    omit_large_contents(&mut request.secrets, &mut request.configs);
-    let plan = deployments.check(&request).await?;
-    missing.iter().for_each(|(name, operation)| preview::print(*operation, "Image", name));
-    Operation::Recreate.report_services(Status::Planned, &plan);
-    providers.for_each(|(key, _)| println!("call   the provider of {key}"));
-    preview::print_plan(&plan, |key| missing.contains_key(&images::name(project, key)));
-    let is_untouched =
-        |key: &&str| !plan.services.contains_key(*key) && plan.removed.iter().all(|it| it != key);
-    existing.iter().map(key).filter(is_untouched).for_each(|key| println!("keep   service {key}"));
-    Ok(())
-}
-
-/// Collects host and cluster information, and builds or pulls the images.
-async fn gather_facts(project: &mut Project, options: &ImageOptions, context: &Context) -> Result<Facts> {
-    project::add_credentials(project, context)?;
-    let info = project::info(context).await?;
-    let mut facts = project::facts(project, &info, context).await?;
-    // Fail on unsupported configuration before pulling any image.
-    application(project, &facts)?;
-    models::provide(project, options.quiet).await?;
-    (facts.images, ()) = tokio::try_join!(
-        images::find(project, options, context),
-        project::check_free(&project.name, context)
-    )?;
-    facts.mounted = images::find_mounted(project, options, context).await?;
-    if info.text("Swarm.LocalNodeState") == "inactive" {
-        project::ensure_cluster(context).await?;
-    }
-    Ok(facts)
-}
-
-/// Sets `facts.key` to the application's secret key. If no key is stored yet, generates a new key. If the
-/// project has only external secrets, does nothing.
-///
-/// Returns the key only if it was newly generated. In all other cases, returns an empty key.
-async fn load_secret_key(
-    project: &Project,
-    facts: &mut Facts,
-    deployments: &Deployments<'_>,
-) -> Result<SecretKey> {
-    // A secret that is kept from the last release has a variable. The names of configs depend on the key too.
-    if project.secrets.values().all(|secret| secret.external && secret.environment.is_empty()) {
-        return Ok(SecretKey::default());
-    }
-    let stored = deployments.secret_key().await?;
-    let new = if stored.0.is_empty() { new_secret_key()? } else { SecretKey::default() };
-    facts.key = if stored.0.is_empty() { new.0.clone() } else { stored.0 };
-    Ok(new)
-}
-
-/// Generates a random key for deriving the names of an application's secrets.
-fn new_secret_key() -> Result<SecretKey> {
-    let mut random = [0; 32];
-    getrandom::fill(&mut random)
-        .map_err(|error| Error::Stream(format!("failed to generate a key: {error}")))?;
-    Ok(SecretKey(DataSpec::encoded(&random)))
-}
-
-/// Converts a project, and returns a request for its networks, secrets and configs.
-fn objects(project: &Project, facts: &Facts) -> Result<(Application, DeployRequest)> {
-    let mut application = application(project, facts)?;
-    application.networks.iter_mut().for_each(mark_network);
-    // Templates have hyphens in place of the underscores of a key.
-    let is_default = |key: &String, name: &String| {
-        [key.clone(), key.replace('_', "-")].iter().any(|key| *name == format!("{}_{key}", project.name))
-    };
-    let explicit = project.networks.iter().filter(|(key, network)| !is_default(key, &network.name));
-    let request = DeployRequest {
-        networks: application.networks.clone(),
-        explicit_networks: explicit.map(|(_, network)| network.name.clone()).collect(),
-        secrets: application.secrets.clone(),
-        configs: application.configs.clone(),
-        generated_secrets: application.generated_secrets.clone(),
-        ..DeployRequest::default()
-    };
-    Ok((application, request))
-}
-
-fn warn(application: &Application, is_quiet: bool) {
-    if !is_quiet {
-        application.ignored.iter().for_each(|remark| message!("WARNING: {remark}"));
-    }
-}
-
-/// Prepares a project's images, networks, secrets and configs without creating its services.
-pub async fn prepare(
-    project: &mut Project,
-    options: &ImageOptions,
-    context: &Context,
-) -> Result<Application> {
-    let facts = gather_facts(project, options, context).await?;
-    provider::provide(project, options.quiet).await?;
-    resources::check_external(project, context).await?;
-    let application = create_objects(project, facts, context).await?;
-    warn(&application, options.quiet);
-    Ok(application)
-}
-
-/// Has the managers create a project's missing networks, secrets and configs, in a deployment without
-/// services.
-pub async fn create_objects(project: &Project, mut facts: Facts, context: &Context) -> Result<Application> {
-    let deployments = Deployments::new(&project.name, true, context).with_files(project);
-    let submit = async || {
-        let mut generation = deployments.generation().await?;
-        let secret_key = load_secret_key(project, &mut facts, &deployments).await?;
-        let (application, mut request) = objects(project, &facts)?;
-        let large = omit_large_contents(&mut request.secrets, &mut request.configs);
-        let plan = deployments.check(&request).await?;
-        if let Some(contents) = large {
-            let base =
-                DeployRequest { generation, secret_key: secret_key.clone(), ..DeployRequest::default() };
-            generation = deployments.upload(&contents, &plan, base).await?;
-        }
-        if !plan.created.is_empty() {
-            deployments.submit(DeployRequest { generation, secret_key, ..request }).await?;
-        }
-        Ok(application)
-    };
-    deployments.when_due(IfRunning::Wait, submit).await
+/// Deploys a project from the user's files, whose directory the release records.
+pub async fn deploy(project: Project, mut options: Options, context: &Context) -> Result<()> {
+    options.origin.text.clone_from(&project.dir);
+    up::run(project, &options, context).await
 }
 
 impl Arguments {
-    /// Converts a project, and returns the request that deploys it. The services move to the request.
-    fn request(
-        &self,
-        project: &Project,
-        facts: &Facts,
-        existing: &[Value],
-        removed: &[String],
-    ) -> Result<(Application, DeployRequest)> {
-        let (mut application, objects) = objects(project, facts)?;
-        let mut specs = std::mem::take(&mut application.services);
-        for (key, spec) in &mut specs {
-            // In a dry run, an image that is yet to be built may have no name.
-            let unnamed =
-                spec.task_template.container_spec.iter_mut().filter(|container| container.image.is_empty());
-            unnamed.for_each(|container| container.image = images::name(project, key));
-            mark(key, spec, project);
-        }
-        self.keep_existing(&mut specs, existing);
-        let component = |(key, spec): (String, _)| {
-            let depends_on =
-                project.services.get(&key).filter(|_| !self.no_start).map(dependencies).unwrap_or_default();
-            let recreate = match self.is_forced(&key) {
-                true => Recreate::Always,
-                false if self.no_recreate => Recreate::Never,
-                false => Recreate::IfNeeded,
-            };
-            (key, Component { spec, depends_on, recreate, ..Component::default() })
-        };
-        let tracked = facts.images.iter().filter(|(key, image)| {
-            project.services.get(*key).is_some_and(|service| images::is_tracked(service, image))
-        });
-        // Only a full deployment is a valid rollback target.
-        let is_whole = self.services.is_empty() && !self.no_recreate && !self.no_start;
-        // A project with only providers has no services, and the managers reject an empty release.
-        let is_release = is_whole && (!specs.is_empty() || !removed.is_empty());
-        let request = DeployRequest {
-            services: specs.into_iter().map(component).collect(),
-            remove_first: removed.to_vec(),
-            release_source: is_release.then(String::new),
-            prune: !self.no_start,
-            has_local_paths: facts.is_local,
-            timeout: self.wait_timeout.filter(|seconds| *seconds > 0),
-            tracked_images: tracked.map(|(key, _)| key.clone()).collect(),
-            faults: application.faults.clone(),
-            ..objects
-        };
-        Ok((application, request))
-    }
-
-    /// Applies `--no-recreate` and `--no-start`.
-    fn keep_existing(&self, specs: &mut BTreeMap<String, ServiceSpec>, existing: &[Value]) {
-        for stored in existing
-            .iter()
-            .filter(|_| self.no_recreate || self.no_start)
-            .filter(|it| !self.is_forced(key(it)))
-        {
-            if self.no_start {
-                specs.remove(key(stored));
-            } else if let (Some(spec), Ok(mut old)) = (specs.get_mut(key(stored)), read_spec(stored)) {
-                // Start a stopped service with its existing spec.
-                if old.is_stopped() && !spec.is_stopped() {
-                    let previous = serde_json::from_value(stored.at("PreviousSpec").clone()).ok();
-                    give_containers(&mut old, previous.as_ref());
-                }
-                *spec = old;
-            }
-        }
-        if self.no_start {
-            without_containers(specs);
-        }
-    }
-
-    fn is_forced(&self, key: &str) -> bool {
-        let is_named = self.services.is_empty() || self.services.iter().any(|named| named == key);
-        if is_named { self.force_recreate } else { self.always_recreate_deps }
-    }
-
-    fn if_running(&self) -> IfRunning {
-        match (self.no_wait_for_others, self.replace) {
-            (true, _) => IfRunning::Fail,
-            (_, true) => IfRunning::Cancel,
-            _ => IfRunning::Wait,
-        }
-    }
-
-    fn image_options(&self) -> Result<ImageOptions> {
-        Ok(ImageOptions {
-            build: self.build,
-            no_build: self.no_build,
-            pull: images::policy(self.pull.as_deref())?,
-            needs_tags: false,
-            keeps_deployed: self.input.is_some(),
-            quiet: self.quiet,
-            quiet_pull: self.quiet_pull,
-            quiet_build: self.quiet_build,
+    fn options(&self) -> Result<Options> {
+        let Self { build, no_build, quiet_pull, quiet_build, .. } = *self;
+        let pull = images::policy(self.pull.as_deref())?;
+        Ok(Options {
+            services: self.services.clone(),
+            images: ImageOptions {
+                build,
+                no_build,
+                pull,
+                quiet_pull,
+                quiet_build,
+                ..ImageOptions::default()
+            },
+            if_running: match (self.no_wait_for_others, self.replace) {
+                (true, _) => IfRunning::Fail,
+                (_, true) => IfRunning::Cancel,
+                _ => IfRunning::Wait,
+            },
+            no_deps: self.no_deps,
+            force_recreate: self.force_recreate,
+            always_recreate_deps: self.always_recreate_deps,
+            no_recreate: self.no_recreate,
+            no_start: self.no_start,
+            remove_orphans: self.remove_orphans,
+            renew_anon_volumes: self.renew_anon_volumes,
+            timeout: self.timeout,
+            wait_timeout: self.wait_timeout,
+            dry_run: self.dry_run,
+            ..Options::default()
         })
     }
 }

@@ -25,7 +25,7 @@ pub struct Arguments {
 
 /// Lists the volumes, deduplicated by name across nodes.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files, context).await?;
+    let name = files.name(context).await?;
     let mut volumes = Vec::new();
     for node in Nodes::all(context).await? {
         volumes.extend(list::read(&[format!("label={LABEL_PROJECT}={name}")], &node).await?);

@@ -26,7 +26,7 @@ pub struct Arguments {
 
 /// Waits for the newest container of each replica to exit. Completed jobs are reported immediately.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files.clone(), context).await?;
+    let name = files.clone().name(context).await?;
     let mut status = 0;
     let mut ends = ends(newest(&name, &arguments.services, context).await?);
     while let Some(ended) = ends.next().await {

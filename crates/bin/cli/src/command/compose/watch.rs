@@ -6,15 +6,16 @@
 mod rule;
 mod sync;
 
-use super::{Files, images, project, up};
+use super::{Files, images, up};
 use crate::client::{Call, image_path};
-use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::terminal::interrupted;
 use clap::{ArgAction, Args};
 use gantry_compose::model::Action;
+use gantry_deploy::images::ImageOptions;
+use gantry_deploy::up::Options;
 use rule::{Changes, Rule};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +60,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
 }
 
 async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let project = project::read(files.clone(), arguments.services.clone(), context).await?;
+    let project = files.clone().load(arguments.services.clone(), context).await?;
     let mut rules = rule::rules(&project)?;
     if rules.is_empty() {
         return Err(Error::invalid(
@@ -68,9 +69,9 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
         ));
     }
     if !arguments.no_up {
-        let quiet = arguments.quiet.then(|| "--quiet-build".to_owned());
-        let words = std::iter::once("--build".to_owned()).chain(quiet).chain(arguments.services).collect();
-        match up::run(parse(words)?, files.clone(), context).await {
+        let images = ImageOptions { build: true, quiet_build: arguments.quiet, ..ImageOptions::default() };
+        let options = Options { services: arguments.services, images, ..Options::default() };
+        match up::deploy(project.clone(), options, context).await {
             Err(Error::Exit(code)) => return Err(Error::Exit(code)),
             // Keep watching, since the next edit may fix the error.
             Err(error) => message!("{}", error.sentence()),
@@ -142,8 +143,15 @@ async fn apply_rule(
 ) -> Result<()> {
     match rule.action {
         Action::Rebuild => {
-            let words = ["--build", "--no-deps", "--quiet", &rule.service].map(str::to_owned).to_vec();
-            up::run(parse(words)?, files.clone(), context).await
+            let (services, images) =
+                (vec![rule.service.clone()], ImageOptions { build: true, ..ImageOptions::default() });
+            let project = files.clone().load(services.clone(), context).await?;
+            up::deploy(
+                project,
+                Options { services, images, no_deps: true, ..Options::default() },
+                &context.quiet(true),
+            )
+            .await
         }
         Action::Restart => sync::restart(project, rule, context).await,
         Action::Sync => sync::sync_changes(project, rule, changes, context).await,

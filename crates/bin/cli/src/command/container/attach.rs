@@ -55,7 +55,7 @@ pub async fn attach(options: Options, name: &str, context: &Context) -> Result<(
         stdin,
         stdout: true,
         stderr: true,
-        detach_keys: context.detach_keys(options.detach_keys.as_deref())?,
+        detach_keys: crate::terminal::configured_detach_keys(options.detach_keys.as_deref(), context)?,
     };
     let query = Query::new().set("stream", 1).flag("stdin", stdin).set("stdout", 1).set("stderr", 1);
     let waiter = {

@@ -2,7 +2,6 @@
 
 use crate::client::{Call, Query, frames::Documents};
 use crate::command::container::settings::Settings;
-use crate::command::image::pull;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::progress::ProgressOutput;
@@ -92,7 +91,7 @@ fn reserve_id_file(path: &std::path::Path) -> Result<()> {
 }
 
 async fn pull_for_run(settings: &Settings, context: &Context) -> Result<()> {
-    let call = pull::call(context, settings.image(), settings.platform.as_deref())?;
+    let call = context.pull_request(Query::new(), settings.image(), settings.platform.as_deref())?;
     let documents = Documents::new(context.client.send(call).await?.into_body());
     let show = if settings.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stderr };
     crate::progress::follow(documents, show, |_| {}).await

@@ -56,7 +56,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.tty && arguments.interactive && !arguments.detach && !crate::terminal::stdin_is_terminal() {
         return Err(Error::invalid("the input device is not a TTY"));
     }
-    let keys = context.detach_keys(arguments.detach_keys.as_deref())?;
+    let keys = crate::terminal::configured_detach_keys(arguments.detach_keys.as_deref(), context)?;
     let created: IdResponse =
         client.json(Call::post(path(container, "/exec")).json(&request(&arguments)?)).await?;
     let id = segment(&created.id);

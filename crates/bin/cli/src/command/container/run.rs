@@ -42,7 +42,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if attached && config.tty && config.attach_stdin && !crate::terminal::stdin_is_terminal() {
         return Err(Error::invalid("the input device is not a TTY").with_status(1));
     }
-    let keys = context.detach_keys(arguments.detach_keys.as_deref()).map_err(|e| e.with_status(125))?;
+    let keys = crate::terminal::configured_detach_keys(arguments.detach_keys.as_deref(), context)
+        .map_err(|e| e.with_status(125))?;
     let id = create::create(settings, &request, context).await.map_err(|e| e.with_status(125))?;
     if arguments.detach {
         context.client.post(path(&id, "/start"), Query::new()).await.map_err(start_status)?;

@@ -47,7 +47,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         stdin: arguments.interactive && container.config.open_stdin,
         stdout: true,
         stderr: true,
-        detach_keys: context.detach_keys(arguments.detach_keys.as_deref())?,
+        detach_keys: crate::terminal::configured_detach_keys(arguments.detach_keys.as_deref(), context)?,
     };
     let _signals = (!tty).then(|| session::proxy_signals(client.clone(), id.clone()));
     let hijacked = run_command::attach(&id, &streams, context).await?;

@@ -1,11 +1,11 @@
 //! Push-to-deploy through a bare Git repository. Users push by local path or over SSH, so no extra server is
 //! needed.
 
-use super::source::said_by;
 use super::{Arguments, name_of};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
+use gantry_deploy::source::said_by;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;

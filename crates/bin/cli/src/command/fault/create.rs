@@ -1,11 +1,11 @@
 //! `gantry fault create`
 
 use super::{game_day, report};
-use crate::command::compose::project::ensure_cluster;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::faults::{CreateFault, GetFaultReport};
 use gantry_model::fault::{FaultEvent, FaultSpec, KEYS, Report, Settings};
 use std::time::Duration;

@@ -2,12 +2,12 @@
 //! faults, so each fault expires even if this process is killed.
 
 use super::{control, report};
-use crate::command::compose::project::ensure_cluster;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use crate::terminal::interrupted;
 use clap::Args;
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::faults::{CreateFault, StopFault};
 use gantry_model::fault::{Entry, FaultEvent, FaultSpec, Report, Settings};
 use serde::Deserialize;

@@ -39,7 +39,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     {
         table::line("Using default tag: latest");
     }
-    let mut call = call(context, &whole.familiar(), arguments.platform.as_deref())?;
+    let mut call = context.pull_request(Query::new(), &whole.familiar(), arguments.platform.as_deref())?;
     if arguments.all_tags {
         call = all_tags(context, &whole, arguments.platform.as_deref())?;
     }
@@ -56,23 +56,6 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 fn has_tag(image: &str) -> bool {
     image.rsplit('/').next().is_some_and(|last| last.contains(':'))
-}
-
-/// Builds the request to pull an image.
-pub fn call(context: &Context, image: &str, platform: Option<&str>) -> Result<Call> {
-    call_with(Query::new(), context, image, platform)
-}
-
-/// Like [`call`], with additional query parameters.
-pub fn call_with(query: Query, context: &Context, image: &str, platform: Option<&str>) -> Result<Call> {
-    let reference = Reference::parse(image).map_err(|e| Error::invalid(e.to_string()))?.with_default_tag();
-    let query = query
-        .set("fromImage", reference.familiar_name())
-        .set("tag", reference.selector())
-        .option("platform", platform);
-    Ok(Call::post("/images/create")
-        .query(query)
-        .header_option("X-Registry-Auth", context.config()?.header_for(image)?))
 }
 
 fn all_tags(context: &Context, reference: &Reference, platform: Option<&str>) -> Result<Call> {

@@ -1,14 +1,13 @@
 //! `gantry image status`
 
-use crate::command::compose::project;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::List;
-use crate::units;
 use clap::Args;
+use gantry_deploy::project;
+use gantry_deploy::transfers::{progress, risk, short_name};
 use gantry_endpoints::images::ListDistributedImages;
-use gantry_model::image_transfer::{DistributedImage, TransferStatus};
 
 /// Arguments of `gantry image status`.
 #[derive(Debug, Args)]
@@ -48,32 +47,4 @@ fn some_of(items: &[String], separator: &str) -> String {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(separator), rest.len()),
         _ => items.join(separator),
     }
-}
-
-/// Shortens the digest in an image's key.
-pub fn short_name(image: &str) -> String {
-    match image.split_once('@') {
-        Some((name, digest)) => format!("{name}@{}", units::short_id(digest)),
-        None => units::short_id(image),
-    }
-}
-
-/// Describes a transfer, as in `receiving from node2 (40% of 80MB)`.
-pub fn progress(transfer: &TransferStatus) -> String {
-    let source = if transfer.source.is_empty() { "the registry" } else { &transfer.source };
-    match transfer.received.saturating_mul(100).checked_div(transfer.total) {
-        Some(percent) => {
-            format!("receiving from {source} ({percent}% of {})", units::size(transfer.total.cast_signed()))
-        }
-        None => format!("receiving from {source}"),
-    }
-}
-
-/// Says why an image would not survive the loss of a node, if that is so.
-pub fn risk(image: &DistributedImage) -> Option<String> {
-    image.lacks_copies.then(|| match image.error.as_str() {
-        _ if image.nodes.is_empty() => "no available node has it".to_owned(),
-        "" => "needs another copy".to_owned(),
-        error => format!("needs another copy: {error}"),
-    })
 }

@@ -1,7 +1,7 @@
 //! Reads a Traefik configuration from its files, or from the Compose service that runs Traefik.
 
 use super::traefik::{Options, Source};
-use crate::command::compose::{Files, project};
+use crate::command::compose::Files;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use gantry_compose::model::MountKind;
@@ -21,7 +21,7 @@ pub async fn read(files: &[PathBuf], service: Option<&str>, context: &Context) -
     let (mut source, mut mounts) = (Source::default(), Mounts::default());
     for file in files {
         if read_text(file)?.lines().any(|line| line.starts_with("services:")) {
-            let project = project::read(Files::from_path(file), Vec::new(), context).await?;
+            let project = Files::from_path(file).load(Vec::new(), context).await?;
             let traefik = find_service(&project, service)?;
             mounts = Mounts::new(&project, traefik);
             read_service(&project, traefik, &mounts, &mut source)?;

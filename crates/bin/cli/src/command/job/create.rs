@@ -1,11 +1,11 @@
 //! `gantry job create`
 
 use super::settings::{JobSettings, with_flags};
-use crate::command::compose::project::ensure_cluster;
 use crate::command::service::create;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
+use gantry_deploy::project::ensure_cluster;
 use gantry_model::job::{JobSpec, is_transient};
 use gantry_model::service::ServiceMode;
 

@@ -168,7 +168,7 @@ async fn create(provider: String, settings: &Settings, context: &Context) -> Res
     resource::put(name, &settings.apply(NodePool { provider, ..NodePool::default() })?, context).await?;
     let (filter, started) = ([format!("name={name}")], std::time::Instant::now());
     while started.elapsed() < CHECK_TIMEOUT {
-        let found = resource::list(NodePool::KIND, &filter, context).await?;
+        let found = context.client.resources(NodePool::KIND, &filter).await?;
         let status = found
             .iter()
             .find(|it| it.metadata.name == *name)
@@ -194,7 +194,7 @@ async fn create(provider: String, settings: &Settings, context: &Context) -> Res
 
 /// Returns each pool's name, spec and status, and whether it is being removed.
 async fn all(context: &Context) -> Result<Vec<(String, NodePool, NodePoolStatus, bool)>> {
-    let found = resource::list(NodePool::KIND, &[], context).await?.into_iter().map(|it| {
+    let found = context.client.resources(NodePool::KIND, &[]).await?.into_iter().map(|it| {
         let (spec, status) =
             (from_value(&it.spec).unwrap_or_default(), from_value(&it.status).unwrap_or_default());
         (it.metadata.name, spec, status, it.metadata.deleted_at.is_some())

@@ -1,13 +1,13 @@
 //! `gantry socket …`
 
 use super::{GRANTS_HELP, Inspect, Names, changed, created, joined};
-use crate::command::compose::project::ensure_cluster;
 use crate::command::each::call_each;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List};
 use clap::Subcommand;
+use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::auth::{CreateSocket, InspectSocket, ListSockets, RemoveSocket, UpdateSocket};
 use gantry_rbac::Grant;
 use gantry_rbac::api::RecordView;

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::table;
-use gantry_endpoints::applications::WaitUntilSettled;
+use gantry_deploy::project::{awaits_promotion, is_transient, settled};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -57,16 +57,6 @@ pub async fn wait(id: &str, quiet: bool, context: &Context) -> Result<()> {
     }
 }
 
-/// Waits until routing is up to date, so that published ports and service names lead to the tasks that are
-/// currently running.
-pub async fn settled(context: &Context) -> Result<()> {
-    match context.client.call(WaitUntilSettled {}).await {
-        // Other engines do not have this endpoint.
-        Err(error) if error.is_not_found() => Ok(()),
-        other => other,
-    }
-}
-
 async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
     let mut view = View::new(quiet);
     let mut stable_since: Option<Instant> = None;
@@ -102,11 +92,6 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Returns whether a service's blue-green or canary update is ready to be promoted.
-pub fn awaits_promotion(service: &Value) -> bool {
-    service.at("GantryStagedUpdate.AwaitsPromotion").as_bool() == Some(true)
 }
 
 /// Returns whether the service has a task that mounts a volume and is still shutting down. Such a task may
@@ -199,12 +184,6 @@ async fn read(service: &Value, context: &Context) -> Result<Progress> {
         Vec::new()
     };
     Ok(progress(service, tasks.list(""), &up))
-}
-
-/// Returns whether the service is a job that has no containers between runs, and so does not need to
-/// converge.
-pub fn is_transient(service: &Value) -> bool {
-    super::update::read_spec(service).is_ok_and(|spec| gantry_model::job::is_transient(&spec))
 }
 
 /// Returns whether a task matches its service's current spec. A task matches if it has the same spec version

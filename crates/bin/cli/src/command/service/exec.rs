@@ -1,10 +1,10 @@
 //! `gantry service exec`: runs a command in a service's container on any node.
 
-use crate::command::compose::containers::{self, Container};
 use crate::command::container::exec;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
+use gantry_deploy::containers::{self, Container};
 
 /// Arguments of `gantry service exec`.
 #[derive(Debug, Args)]

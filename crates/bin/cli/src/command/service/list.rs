@@ -58,7 +58,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 pub fn mode(service: &Value) -> &'static str {
     let has = |key: &str| !service.at("Spec.Mode").at(key).is_null();
     match () {
-        () if super::converge::is_transient(service) => "job",
+        () if gantry_deploy::project::is_transient(service) => "job",
         () if has("Global") => "global",
         () if has("ReplicatedJob") => "replicated job",
         () if has("GlobalJob") => "global job",

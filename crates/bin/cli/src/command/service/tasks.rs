@@ -2,7 +2,6 @@
 
 use super::list::port;
 use crate::client::{Call, Query};
-use crate::command::compose::containers::is_candidate;
 use crate::command::container::{self, stats};
 use crate::command::node::list::capital;
 use crate::command::service::list::image;
@@ -13,6 +12,7 @@ use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use futures_util::{StreamExt, stream};
+use gantry_deploy::containers::is_candidate;
 use gantry_model::qos_class::{QosClass, QosClassUsage};
 use jiff::Timestamp;
 use serde::Deserialize;

@@ -4,6 +4,8 @@ use crate::client::{Call, Query, segment};
 use crate::command::inspect::{Kind, object};
 use crate::command::service::create::{attachment, host_line, preference, reserve};
 use crate::command::service::{converge, files, resolve, settings::Settings};
+pub use gantry_deploy::project::read_spec;
+
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -200,12 +202,6 @@ pub async fn update(
         return Ok(());
     }
     converge::wait(current.text("ID"), arguments.settings.quiet, context).await
-}
-
-/// Deserializes the spec from a service inspect response.
-pub fn read_spec(service: &serde_json::Value) -> Result<ServiceSpec> {
-    serde_json::from_value(service.at("Spec").clone())
-        .map_err(|source| Error::Answer { operation: "read the service spec".into(), source })
 }
 
 /// Sends a service update and prints the daemon's warnings.

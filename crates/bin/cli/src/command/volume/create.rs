@@ -1,12 +1,12 @@
 //! `gantry volume create`
 
 use crate::client::Call;
-use crate::command::compose::project::ensure_cluster;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{syntax, table};
 use clap::Args;
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo};
+use gantry_deploy::project::ensure_cluster;
 use gantry_model::cluster_volume::{
     CapacityRange, ClusterVolumeSpec, MountVolume, Topology, TopologyRequirement, VolumeAccessMode,
     VolumeAvailability, VolumeScope, VolumeSecret, VolumeSharing,

@@ -2,7 +2,6 @@
 
 use super::mv;
 use crate::client::{Call, Query};
-use crate::command::resource;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
@@ -50,7 +49,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
-    let records = resource::list(Volume::KIND, filters, context).await?;
+    let records = context.client.resources(Volume::KIND, filters).await?;
     let nodes: Value = context.client.get("/nodes").await?;
     let nodes: HashMap<&str, &Value> = nodes.list("").iter().map(|node| (node.text("ID"), node)).collect();
     let moves = mv::list(context).await?;

@@ -1,7 +1,6 @@
 //! `gantry volume move`
 
 use crate::command::inspect::{Kind, object};
-use crate::command::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -61,7 +60,7 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
     let found = object(Kind::Node, node, false, context).await?;
     let mut tried = BTreeSet::new();
     loop {
-        let mut records = resource::list(Volume::KIND, &[], context).await?;
+        let mut records = context.client.resources(Volume::KIND, &[]).await?;
         records.retain(|it| it.spec.text("NodeID") == found.text("ID") && !it.spec.flag("Provisional"));
         // Host paths cannot be moved. The caller has checked that no running service uses one on this node.
         records.retain(|it| Volume::host_path(&it.metadata.name).is_none());
@@ -90,7 +89,7 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
 
 /// Returns the name and status of every volume move.
 pub async fn list(context: &Context) -> Result<Vec<(String, VolumeMoveStatus)>> {
-    let moves = resource::list(VolumeMove::KIND, &[], context).await?;
+    let moves = context.client.resources(VolumeMove::KIND, &[]).await?;
     moves.into_iter().map(|it| Ok((it.metadata.name.clone(), status(it)?))).collect()
 }
 

@@ -3,8 +3,8 @@
 use super::mv::hostname;
 use crate::client::segment;
 use crate::command::inspect::{Kind, object};
+use crate::command::prompt;
 use crate::command::settings::Listing;
-use crate::command::{prompt, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -122,7 +122,7 @@ async fn list(context: &Context) -> Result<List> {
         ("MESSAGE", "Message"),
     ];
     let mut list = List::new(&columns, "Name");
-    let all = resource::list(VolumeStandby::KIND, &[], context).await?;
+    let all = context.client.resources(VolumeStandby::KIND, &[]).await?;
     for item in all.iter().filter(|item| item.metadata.deleted_at.is_none()) {
         let status = status_of(item)?;
         let interval = Duration::from_secs(item.spec["IntervalSeconds"].as_u64().unwrap_or_default());

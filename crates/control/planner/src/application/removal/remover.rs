@@ -145,6 +145,7 @@ impl Remover {
                 services: spec.services.keys().cloned().collect(),
                 containers: spec.containers.clone(),
                 volumes: spec.volumes.clone(),
+                mounted: spec.mounted.clone(),
                 snapshot,
             },
         }));
@@ -223,7 +224,7 @@ impl Step<'_> {
         name: ObjectName,
         user: Option<String>,
     ) {
-        if let Some(user) = user {
+        if user.is_some() {
             status.kept.insert(KeptObject { object: name, user });
         } else {
             self.plan.changes.push(Change::delete(object));
@@ -260,10 +261,10 @@ pub(super) fn rewrite(removal: Typed<'_, Removal>, spec: &Removal, status: &Remo
 }
 
 /// Returns the networks, secrets and configs that a removal would delete and keep. `state` is the state after
-/// its submission.
-pub fn preview(state: &State, spec: &Removal, now: Timestamp) -> RemovalStatus {
+/// its submission, and `status` has the volumes.
+pub fn preview(state: &State, spec: &Removal, mut status: RemovalStatus, now: Timestamp) -> RemovalStatus {
     let mut step = Step { state, now, plan: Plan::default(), cleanups: Vec::new() };
-    let (mut spec, mut status) = (spec.clone(), RemovalStatus::default());
+    let mut spec = spec.clone();
     step.remove_networks(&mut spec, &mut status, now);
     step.remove_data(&mut spec, &mut status);
     status

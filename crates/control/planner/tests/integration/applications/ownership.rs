@@ -379,7 +379,7 @@ fn the_volumes_of_an_add_on_with_clients_are_not_removed() {
     let name = cluster.down(VolumePolicy::Keep).unwrap();
     cluster.run(10);
     let kept = Vec::from_iter(cluster.progress(&name).kept.into_iter().map(|it| (it.object, it.user)));
-    assert_eq!(kept, [(ObjectName::Network(NETWORK.into()), "service client".to_owned())]);
+    assert_eq!(kept, [(ObjectName::Network(NETWORK.into()), Some("service client".to_owned()))]);
     cluster.up(web("", 1)).unwrap();
 }
 
@@ -399,7 +399,7 @@ fn external_objects_stay_and_an_external_volume_keeps_the_passwords() {
     cluster.run(20);
     assert_eq!(cluster.owned(), [NETWORK, PASSWORD]);
     let kept = Vec::from_iter(cluster.progress(&name).kept.into_iter().map(|it| (it.object, it.user)));
-    assert_eq!(kept, [(ObjectName::Secret(PASSWORD.into()), "volume data".to_owned())]);
+    assert_eq!(kept, [(ObjectName::Secret(PASSWORD.into()), Some("volume data".to_owned()))]);
 }
 
 #[test]
@@ -467,6 +467,14 @@ fn faults_follow_the_release() {
     let earlier = operations::find_release(&cluster.world.state, NAME, None).unwrap();
     let faults = operations::restore(&cluster.world.state, NAME, earlier).faults;
     assert_eq!([deploy(&mut cluster, faults), deploy(&mut cluster, vec![held])], [0, 1]);
+    let orphans = |cluster: &Cluster| application::faults::remove_orphans(&cluster.world.state).len();
+    assert_eq!(orphans(&cluster), 0);
+    let id = cluster.world.state.service_named("shop_web").unwrap().id.clone();
+    cluster.world.apply(&[Change::delete(ObjectRef::Service(id))]);
+    assert_eq!(orphans(&cluster), 1);
+    cluster.run(10);
+    cluster.world.create(replicated("shop_web", 1));
+    assert_eq!(orphans(&cluster), 1, "a new service of the same name is not the target");
     cluster.down(VolumePolicy::Keep).unwrap();
     assert_eq!(fault::all(&cluster.world.state), []);
 }

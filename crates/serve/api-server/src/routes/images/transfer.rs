@@ -356,12 +356,15 @@ pub(super) async fn save(
     principal.audit_event.is_about(Verb::Use.as_str(), Kind::Image.as_str(), &names.join(" "));
     let names = admission::save(&daemon.authorizer, principal, names)?;
     principal.record()?;
-    // `gantry build` lists the platform variants of an untagged image individually, because no name groups
-    // them. It sets `stored` if it only extracts the files, so that no layer is compressed for nothing.
-    let pieces = if call.query.flag("index") {
-        let format = if call.query.flag("stored") { LayerFormat::Stored } else { LayerFormat::Gzip };
-        let ids = names.iter().map(|name| daemon.images.resolve(name)).collect::<Result<Vec<_>, _>>()?;
-        daemon.images.save_as(&ids, &[], format)?
+    // `gantry build --output` lists the platform variants of an untagged image individually, because no name
+    // groups them. It asks for their files, or for an index with the names in `as`.
+    let ids = || names.iter().map(|name| daemon.images.resolve(name)).collect::<Result<Vec<_>, _>>();
+    let pieces = if call.query.flag("rootfs") {
+        let [id] = ids()?[..] else { return Err(ApiError::bad_request("rootfs needs exactly one image")) };
+        daemon.builds.node.rootfs_archive(id)
+    } else if call.query.flag("index") {
+        let tags = call.query.all("as").map(|name| target(name, None)).collect::<Result<Vec<_>, _>>()?;
+        daemon.images.save_as(&ids()?, &tags, LayerFormat::Gzip)?
     } else {
         daemon.images.save_stream(&names, &platforms(call)?)?
     };

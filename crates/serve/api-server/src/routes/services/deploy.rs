@@ -134,12 +134,7 @@ fn spec_hash(spec: &ServiceSpec) -> String {
 
 /// Validates the name of an application.
 pub(super) fn check_name(name: &str) -> Result<(), ApiError> {
-    if name.len() <= 255 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) {
-        return Ok(());
-    }
-    Err(ApiError::bad_request(format!(
-        "invalid application name {name:?}: expected up to 255 letters, digits, dots, dashes and underscores"
-    )))
+    gantry_resources::application::check_name(name).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
 /// Validates the parts of a request that do not depend on the cluster state.
@@ -298,8 +293,8 @@ impl<'a> Admission<'a> {
 
     /// Fails if the deployment has to wait for another one, or for a removal.
     fn check_is_due(&self, request: &DeployRequest) -> Result<(), ApiError> {
-        let (name, status) = (self.name, application::status(self.before, self.name));
-        if status.generation() != request.generation || status.running().is_some() && !request.replace {
+        let name = self.name;
+        if !application::status(self.before, name).accepts(request.generation, request.replace) {
             return Err(out_of_sequence(self.before, name, request.generation));
         }
         let conflict = removal::conflict(self.before, name, &self.spec, &self.objects);
@@ -343,9 +338,10 @@ impl<'a> Admission<'a> {
     async fn run(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
         let verb = if request.release_source.is_some() { Verb::Update } else { Verb::Operate };
         admission::application::require(self.principal, self.before, self.name, verb)?;
-        self.spec.is_rollback = matches!(self.source, Source::Rollback(_));
-        self.copy.is_rollback = self.spec.is_rollback;
-        self.response.restored_release = self.source.release().filter(|_| self.spec.is_rollback);
+        if let Source::Rollback(number) = self.source {
+            (self.spec.is_rollback, self.copy.is_rollback) = (true, true);
+            self.response.restored_release = Some(number);
+        }
         if let Some(number) = self.source.release() {
             admission::application::require_release(self.principal, self.before, self.name, number)?;
             let specs = request.services.values().map(|service| &service.spec);

@@ -13,7 +13,6 @@ use gantry_model::digest::Digest;
 use gantry_model::id::{ConfigId, NetworkId, SecretId};
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::secret::{Config, DataSpec, Secret};
-use gantry_model::subnet::Subnet;
 use gantry_planner::application::objects::{Claim, Claimant, Conflict};
 use gantry_planner::{ClusterNetwork, Object, validate};
 use gantry_rbac::{Kind, Labels, Verb};
@@ -100,9 +99,6 @@ impl Objects<'_> {
 
     /// Rejects a network that has the name or the addresses of one of this node's local networks.
     fn check_local_networks(&self, spec: &NetworkSpec) -> Result<(), ApiError> {
-        let subnets = |spec: &NetworkSpec| {
-            Vec::from_iter(spec.ipam.config.iter().filter_map(|pool| Subnet::parse(&pool.subnet).ok()))
-        };
         for local in self.daemon.networks.list().iter().filter(|it| it.spec.scope != "swarm") {
             if local.spec.name == spec.name {
                 return Err(ApiError::conflict(
@@ -110,11 +106,8 @@ impl Objects<'_> {
                      down` first. To use the existing network, add `external: true`",
                 ));
             }
-            for (own, other) in subnets(spec)
-                .into_iter()
-                .flat_map(|own| subnets(&local.spec).into_iter().map(move |other| (own, other)))
-            {
-                if own.contains(other.network().address()) || other.contains(own.network().address()) {
+            for (own, _) in spec.subnets() {
+                if let Some((other, _)) = local.spec.subnets().find(|(other, _)| other.overlaps(own)) {
                     return Err(ApiError::bad_request(format!(
                         "subnet {own} overlaps with {other}, which is a subnet of network {}",
                         local.spec.name

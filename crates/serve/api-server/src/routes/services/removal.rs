@@ -30,8 +30,8 @@ use gantry_resources::Resource as _;
 use gantry_resources::application::api::ObjectName;
 use gantry_resources::application::{Application, LABEL_PROJECT, LABEL_STACK};
 use gantry_resources::removal::{
-    KeptObject, NodeCleanup, NodeCleanupResult, Removal, RemovalProgress, RemovalRequest, Selector,
-    VolumePolicy,
+    KeptObject, NodeCleanup, NodeCleanupResult, Removal, RemovalProgress, RemovalRequest, RemovalStatus,
+    Selector, VolumePolicy, is_instance,
 };
 use http::Method;
 use std::collections::BTreeSet;
@@ -74,15 +74,14 @@ pub async fn submit(
         let found = state.secret(id).and_then(|it| Some((it, certificate_user(&after, it, now)?.0)));
         let kept = found.map(|(it, user)| KeptObject {
             object: ObjectName::Secret(it.spec.name.clone()),
-            user: user.to_string(),
+            user: Some(user.to_string()),
         });
         kept.map(|kept| certificates.insert(kept)).is_none()
     });
     let spec = &submission.spec;
     if request.dry_run {
-        let planned = removal::preview(&after, spec, now);
+        let planned = removal::preview(&after, spec, list_volumes(&daemon, &state, spec).await, now);
         (progress.removed, progress.kept) = (planned.removed, planned.kept);
-        progress.removed.extend(list_volumes(&daemon, &state, spec).await);
     } else if daemon.cluster.is_inactive() {
         // Without a cluster there are no services, but volumes may remain.
         let cleanup = NodeCleanup { volumes: spec.volumes.clone(), ..NodeCleanup::default() };
@@ -116,14 +115,36 @@ pub async fn submit(
     Ok(for_client(&principal, progress))
 }
 
-/// Asks the nodes that are up which of their volumes a removal selects.
-async fn list_volumes(daemon: &Daemon, state: &State, spec: &Removal) -> Vec<ObjectName> {
-    let Some(selector) = &spec.volumes else { return Vec::new() };
+/// Asks the nodes that are up which of their volumes a removal would delete and keep.
+async fn list_volumes(daemon: &Daemon, state: &State, spec: &Removal) -> RemovalStatus {
+    let mut status = RemovalStatus::default();
+    let Some(selector) = &spec.volumes else { return status };
     let request = NodeRequest { method: Method::GET, target: "/volumes", timeout: LIST_TIMEOUT };
     let (lists, _) = request.ask_all::<VolumeList>(&daemon.cluster, state).await;
-    let local = lists.into_values().flat_map(|list| list.volumes).filter(|it| it.cluster_volume.is_none());
-    let selected = local.filter(|it| selector.matches(&it.name, &it.labels.clone().unwrap_or_default()));
-    selected.map(|it| ObjectName::Volume(it.name)).collect()
+    for volume in lists.into_values().flat_map(|list| list.volumes).filter(|it| it.cluster_volume.is_none()) {
+        let labels = volume.labels.unwrap_or_default();
+        if selector.matches(&volume.name, &labels) {
+            status.removed.insert(ObjectName::Volume(volume.name));
+        } else {
+            status.kept.extend(foreign(selector, &spec.mounted, &volume.name, &labels));
+        }
+    }
+    status
+}
+
+/// Returns an unselected volume as kept if it has the application's data, so that the passwords for that data
+/// stay too. It does if a service mounts it. Once the services are gone, only its name can show that.
+fn foreign(
+    selector: &Selector,
+    mounted: &BTreeSet<String>,
+    name: &str,
+    labels: &Labels,
+) -> Option<KeptObject> {
+    let (project, mut labels) = (selector.labels.get(LABEL_PROJECT)?, labels.clone());
+    labels.entry(LABEL_PROJECT.to_owned()).or_insert_with(|| project.clone());
+    let is_own = name.starts_with(&format!("{project}_")) && selector.matches(name, &labels)
+        || selector.matches_name(name) && mounted.iter().any(|source| is_instance(source, name));
+    is_own.then(|| KeptObject { object: ObjectName::Volume(name.to_owned()), user: None })
 }
 
 /// Checks the principal's permissions, and selects what it may delete.
@@ -134,7 +155,7 @@ fn admit(
     name: &str,
     request: &RemovalRequest,
 ) -> Result<Submission, ApiError> {
-    let verb = if request.services.is_empty() { Verb::Delete } else { Verb::Read };
+    let verb = if request.services.is_none() { Verb::Delete } else { Verb::Read };
     admission::application::require(principal, state, name, verb)?;
     let services: Vec<&Labels> = application::services(state, name).map(|it| &it.spec.labels).collect();
     let mut labels = match state.resources().get::<Application>(name) {
@@ -199,7 +220,8 @@ pub async fn inspect(
 
 /// Hides the names of other teams' services.
 fn for_client(principal: &Principal, progress: RemovalProgress) -> RemovalProgress {
-    let shown = |kept: KeptObject| KeptObject { user: shown_user(principal, kept.user), ..kept };
+    let shown =
+        |kept: KeptObject| KeptObject { user: kept.user.map(|user| shown_user(principal, user)), ..kept };
     RemovalProgress { kept: progress.kept.into_iter().map(shown).collect(), ..progress }
 }
 
@@ -217,7 +239,12 @@ async fn clean(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<NodeCleanupResu
     let (volumes, mut result) = (&daemon.engine.volumes, NodeCleanupResult::default());
     let Some(selector) = &cleanup.volumes else { return Ok(result) };
     let (all, _) = volumes.list_all(&Default::default()).await?;
-    for volume in all.into_iter().filter(|it| selector.matches(&it.name, &it.labels)) {
+    let (own, others): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|it| selector.matches(&it.name, &it.labels));
+    result
+        .kept
+        .extend(others.iter().filter_map(|it| foreign(selector, &cleanup.mounted, &it.name, &it.labels)));
+    for volume in own {
         let (name, id) = (volume.name.clone(), volumes.id(&volume.name).await.unwrap_or_default());
         if cleanup
             .snapshot
@@ -232,7 +259,7 @@ async fn clean(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<NodeCleanupResu
             user =
                 users.map_err(|error| unknown_users(&format!("remove volume {name}"), &error))?.remove(&name);
         }
-        if let Some(user) = user {
+        if user.is_some() {
             result.kept.insert(KeptObject { object: ObjectName::Volume(name), user });
         } else {
             volumes.remove(&name, true).await?;
@@ -257,28 +284,27 @@ async fn remove_containers(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<(),
             .is_some_and(|selector| selector.matches(&it.name, &it.spec.program.labels))
             && cleanup.snapshot.as_ref().is_none_or(|snapshot| it.created <= snapshot.taken_at.timestamp())
     };
-    let begun = Instant::now();
-    for view in containers.list().into_iter().filter(|it| is_of_task(it) || is_one_off(it)) {
-        let exists = || containers.get(view.id.as_str()).is_ok();
-        while is_of_task(&view) && exists() && begun.elapsed() < AGENT_TIMEOUT {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        let options = RemoveOptions { force: true, volumes: !is_of_task(&view), link: false };
-        if let Err(error) = containers.remove(view.id.as_str(), options).await
-            && exists()
-        {
-            let cause = gantry_model::error::chain(&error);
-            return Err(ApiError::internal(format!("failed to remove container {}: {cause}", view.name)));
-        }
-    }
     // The managers forget an ended task of a service that was deleted earlier before its container is gone.
     let project = cleanup.containers.as_ref().and_then(|selector| selector.labels.get(LABEL_PROJECT));
     let has_ended = |it: &ContainerView| {
         let labels = &it.spec.program.labels;
-        labels.contains_key(LABEL_SERVICE_ID) && labels.get(LABEL_PROJECT) == project && it.state.pid == 0
+        let is_own = project.is_some() && labels.get(LABEL_PROJECT) == project;
+        is_own && labels.contains_key(LABEL_SERVICE_ID) && it.state.pid == 0
     };
-    while project.is_some() && begun.elapsed() < AGENT_TIMEOUT && containers.list().iter().any(has_ended) {
+    let begun = Instant::now();
+    while begun.elapsed() < AGENT_TIMEOUT
+        && containers.list().iter().any(|it| is_of_task(it) || has_ended(it))
+    {
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    for view in containers.list().into_iter().filter(|it| is_of_task(it) || is_one_off(it)) {
+        let options = RemoveOptions { force: true, volumes: !is_of_task(&view), link: false };
+        if let Err(error) = containers.remove(view.id.as_str(), options).await
+            && containers.get(view.id.as_str()).is_ok()
+        {
+            let cause = gantry_model::error::chain(&error);
+            return Err(ApiError::internal(format!("failed to remove container {}: {cause}", view.name)));
+        }
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { filters, get, type Json } from "../api";
-import { order, type Order } from "../application";
+import { carryOut, order, type Order } from "../application";
 import { ApplicationLink, Remove } from "../everywhere";
 import { askForm } from "../form";
 import { defaultRegistry, login, RegistryMenu, remember, useRegistries } from "../registry-secret";
@@ -27,13 +27,13 @@ interface Template {
 }
 
 const CATALOGS = "/gantry/resources/catalog";
-/** Each listing runs the CLI on the manager, and catalogs rarely change. */
+/** Each listing runs a worker on the manager, and catalogs rarely change. */
 const REFRESH = 600_000;
 
 async function readTemplates(): Promise<Template[]> {
-  let output = "";
-  if (!(await order({ Name: "catalog", Act: "templates" }, (text) => (output = text)))) throw new Error(output);
-  return output.split("\n").filter((line) => line.startsWith("{")).map((line) => JSON.parse(line));
+  const { error, templates } = await order({ Name: "catalog", Act: "templates" });
+  if (error) throw new Error(error);
+  return templates;
 }
 
 /** Runs commands on the manager, and renders the output of the last one. */
@@ -45,7 +45,7 @@ function useCommand(failure: string) {
     setBusy(true);
     setError("");
     setOutput("");
-    const problem = await order(what, setOutput).then((isDone) => (isDone ? "" : failure), (reason: Error) => reason.message);
+    const problem = await order(what, setOutput).then(({ error }) => error && failure, (reason: Error) => reason.message);
     setError(problem);
     setBusy(false);
     return !problem;
@@ -142,10 +142,9 @@ function Sources({ then }: { then: () => void }) {
     },
     command: () => `gantry catalog update ${quoted(name)}`,
     run: async ({ user, token }) => {
-      let output = "";
-      if (!(await order({ Name: name, Act: "catalog", Source: withLogin(source, user, token) }, (text) => (output = text)))) throw new Error(output);
+      const warnings = await carryOut({ Name: name, Act: "catalog", Source: withLogin(source, user, token) }, () => {});
       changed();
-      return output.match(/^WARNING: .*/gm)?.join("\n");
+      return warnings;
     },
   });
   const submit = async (event: SubmitEvent) => {

@@ -64,8 +64,8 @@ function Form({ known, schema, first, firstRegistry }: { known: string; schema: 
       const now = here.value?.Swarm === "inactive" ? base : await readBase(name);
       setBase(now);
       if (isPreviewed && now.release?.Number !== base.release?.Number) throw new Error("Another release was deployed after the preview. Preview the changes again.");
-      const isDone = await order({ Name: name, Act: "up", DryRun: !isPreviewed, File: { Text: draft.text, Variables: draft.variables, Secrets: now.file?.Secrets ?? {} }, RegistrySecret: registry }, setOutput);
-      if (!isDone) throw new Error(isPreviewed ? "Deployment failed." : "This file cannot be deployed. No changes were made.");
+      const outcome = await order({ Name: name, Act: "up", DryRun: !isPreviewed, File: { Text: draft.text, Variables: draft.variables, Secrets: now.file?.Secrets ?? {} }, RegistrySecret: registry }, setOutput);
+      if (outcome.error) throw new Error(isPreviewed ? "Deployment failed." : "This file cannot be deployed. No changes were made.");
       if (isPreviewed) {
         tell(`Deployed ${name}`);
         remember(name, registry);

@@ -2,10 +2,10 @@
 
 use super::rule::{Changes, Rule};
 use crate::client::{Call, Query, segment};
-use crate::command::compose::containers::of_application;
 use crate::command::container::exec;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use gantry_deploy::containers::of_application;
 use http::Method;
 use std::io::Cursor;
 use std::path::Path;

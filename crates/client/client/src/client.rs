@@ -1,0 +1,503 @@
+//! Client for the daemon API. It opens one connection per request and negotiates the API version once.
+//!
+//! Gantry-specific endpoints are defined by the types in `gantry_endpoints`: see [`Client::call`] and
+//! [`Call::from`]. Docker API requests are built with [`Call`].
+
+pub mod connect;
+pub mod frames;
+
+use crate::error::{Error, Result};
+use crate::host::Host;
+use bytes::Bytes;
+use connect::Stream;
+use futures_util::TryStreamExt;
+use futures_util::future::BoxFuture;
+use gantry_api::error::ErrorBody;
+use gantry_api::filters::Filters;
+use gantry_endpoints::Endpoint;
+use gantry_endpoints::cluster::ConnectToNode;
+use gantry_endpoints::content::Buffered;
+use gantry_endpoints::resources::ListResources;
+use gantry_endpoints::{Output, SEGMENT};
+use gantry_resources::RawResource;
+use http::header::{CONNECTION, CONTENT_TYPE, HOST, UPGRADE};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt, Empty, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, utf8_percent_encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::io;
+use tokio::io::AsyncRead;
+use tokio::sync::OnceCell;
+
+/// The newest API version that this client supports.
+pub const API_VERSION: &str = "1.54";
+
+/// An API endpoint that responds with a single JSON value or an empty body, rather than a stream.
+pub trait TypedEndpoint: Endpoint<Body: Serialize, Response: Buffered<Value: DeserializeOwned>> {}
+
+impl<E: Endpoint<Body: Serialize, Response: Buffered<Value: DeserializeOwned>>> TypedEndpoint for E {}
+
+/// The body of a request.
+pub type Body = BoxBody<Bytes, io::Error>;
+
+const IMAGE: &AsciiSet = &SEGMENT.remove(b'/').remove(b':').remove(b'@');
+
+/// Percent-encodes an ID or name as one path segment.
+pub fn segment(text: &str) -> String {
+    utf8_percent_encode(text, SEGMENT).to_string()
+}
+
+/// Percent-encodes an image reference for use in a path, preserving its slashes.
+pub fn image_path(text: &str) -> String {
+    utf8_percent_encode(text, IMAGE).to_string()
+}
+
+/// The query parameters of a request.
+#[derive(Debug, Clone, Default)]
+pub struct Query(Vec<(String, String)>);
+
+impl Query {
+    /// Creates an empty query.
+    pub fn new() -> Query {
+        Query::default()
+    }
+
+    /// Appends `key=value`.
+    #[must_use]
+    pub fn set(mut self, key: &str, value: impl ToString) -> Query {
+        self.0.push((key.to_owned(), value.to_string()));
+        self
+    }
+
+    /// Appends `key=1` if `on` is true.
+    #[must_use]
+    pub fn flag(self, key: &str, on: bool) -> Query {
+        if on { self.set(key, 1) } else { self }
+    }
+
+    /// Appends `key=value` if `value` is `Some`.
+    #[must_use]
+    pub fn option(self, key: &str, value: Option<impl ToString>) -> Query {
+        match value {
+            Some(value) => self.set(key, value),
+            None => self,
+        }
+    }
+
+    /// Encodes `--filter key=value` arguments as the `filters` query parameter.
+    pub fn filters(self, filters: &[String]) -> Result<Query> {
+        if filters.is_empty() {
+            return Ok(self);
+        }
+        Ok(self.set("filters", parse_filters(filters)?.to_json()))
+    }
+
+    fn text(&self) -> String {
+        let pairs: Vec<String> =
+            self.0.iter().map(|(k, v)| format!("{}={}", segment(k), segment(v))).collect();
+        if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
+    }
+}
+
+/// Parses `--filter key=value` arguments.
+pub fn parse_filters(filters: &[String]) -> Result<Filters> {
+    let mut parsed = Filters::default();
+    for filter in filters {
+        let Some((key, value)) = filter.split_once('=') else {
+            return Err(Error::invalid(format!(
+                "invalid argument {filter:?} for \"-f, --filter\": bad format of filter (expected name=value)"
+            )));
+        };
+        parsed.add(&key.trim().to_lowercase(), value.trim());
+    }
+    Ok(parsed)
+}
+
+/// A request's path, query, headers and body.
+pub struct Call {
+    method: Method,
+    path: String,
+    query: Query,
+    headers: Vec<(&'static str, String)>,
+    body: Body,
+    content_type: Option<&'static str>,
+    /// Whether the path is prefixed with the API version. Gantry-specific endpoints are unversioned.
+    is_versioned: bool,
+}
+
+impl<E: Endpoint<Body: Serialize>> From<E> for Call {
+    fn from(endpoint: E) -> Call {
+        let request = endpoint.into_request();
+        let method = request.method.parse().expect("endpoints have standard methods");
+        let query = Query(request.query.into_iter().map(|(name, value)| (name.to_owned(), value)).collect());
+        let call = Call { query, is_versioned: false, ..Call::new(method, request.path) };
+        match &request.body {
+            Some(body) => call.json(body),
+            None => call,
+        }
+    }
+}
+
+impl Call {
+    /// Creates a request with an empty body.
+    pub fn new(method: Method, path: impl Into<String>) -> Call {
+        let body = Empty::new().map_err(|never| match never {}).boxed();
+        Call {
+            method,
+            path: path.into(),
+            query: Query::new(),
+            headers: Vec::new(),
+            body,
+            content_type: None,
+            is_versioned: true,
+        }
+    }
+
+    /// Creates a `GET` request.
+    pub fn get(path: impl Into<String>) -> Call {
+        Call::new(Method::GET, path)
+    }
+
+    /// Creates a `POST` request.
+    pub fn post(path: impl Into<String>) -> Call {
+        Call::new(Method::POST, path)
+    }
+
+    /// Creates a `DELETE` request.
+    pub fn delete(path: impl Into<String>) -> Call {
+        Call::new(Method::DELETE, path)
+    }
+
+    /// Sets the query.
+    #[must_use]
+    pub fn query(mut self, query: Query) -> Call {
+        self.query = query;
+        self
+    }
+
+    /// Omits the API version from the path, so that the request need not wait for its negotiation.
+    #[must_use]
+    pub fn unversioned(self) -> Call {
+        Call { is_versioned: false, ..self }
+    }
+
+    /// Adds a request header. The value is not validated here. If it contains control characters, sending the
+    /// request fails.
+    #[must_use]
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Call {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    /// Adds a header if `value` is `Some`.
+    #[must_use]
+    pub fn header_option(self, name: &'static str, value: Option<String>) -> Call {
+        match value {
+            Some(value) => self.header(name, value),
+            None => self,
+        }
+    }
+
+    /// Sets a JSON body. Serialization cannot fail for the API's request types.
+    #[must_use]
+    pub fn json(mut self, body: &impl Serialize) -> Call {
+        let text = serde_json::to_vec(body).unwrap_or_default();
+        self.body = Full::new(Bytes::from(text)).map_err(|never| match never {}).boxed();
+        self.content_type = Some("application/json");
+        self
+    }
+
+    /// Sets a body that is streamed from `reader`.
+    #[must_use]
+    pub fn stream(
+        mut self,
+        reader: impl AsyncRead + Send + Sync + 'static,
+        content_type: &'static str,
+    ) -> Call {
+        let frames = tokio_util::io::ReaderStream::with_capacity(reader, 64 * 1024).map_ok(Frame::data);
+        self.body = StreamBody::new(frames).boxed();
+        self.content_type = Some(content_type);
+        self
+    }
+}
+
+/// The raw connection after an HTTP upgrade.
+pub struct Hijacked {
+    /// The bidirectional stream. Shutting down the write half signals end of input to the daemon.
+    pub io: TokioIo<Upgraded>,
+    /// Whether stdout and stderr are multiplexed into frames. `None` if the response does not specify the
+    /// stream format.
+    pub multiplexed: Option<bool>,
+}
+
+/// An API client for one daemon.
+pub struct Client {
+    host: Host,
+    /// The swarm node to forward requests to, or `None` for the connected daemon.
+    node: Option<String>,
+    /// Bearer token that authenticates requests.
+    token: Option<String>,
+    version: OnceCell<String>,
+}
+
+impl Client {
+    /// Creates a client for the daemon at `host` without connecting.
+    pub fn new(host: Host) -> Client {
+        Client { host, node: None, token: None, version: OnceCell::new() }
+    }
+
+    /// Returns a client for the same daemon that authenticates with `token`.
+    #[must_use]
+    pub fn with_token(&self, token: Option<String>) -> Client {
+        Client { token, ..Client::new(self.host.clone()) }
+    }
+
+    /// Returns the bearer token, if any.
+    pub fn token(&self) -> Option<&str> {
+        self.token.as_deref()
+    }
+
+    /// Returns a client for sending requests to another swarm node. The client still connects to the same
+    /// daemon, and that daemon forwards the requests. The daemon must be a manager.
+    #[must_use]
+    pub fn on_node(&self, node: impl Into<String>) -> Client {
+        Client { node: Some(node.into()), ..self.with_token(self.token.clone()) }
+    }
+
+    /// Returns whether the daemon shares this process's filesystem. A daemon that is reached through a Unix
+    /// socket is assumed to be local. If the socket is forwarded from another host, the user can set
+    /// `GANTRY_REMOTE` to override that assumption.
+    pub fn is_local(&self) -> bool {
+        matches!(self.host, Host::Unix(_))
+            && self.node.is_none()
+            && std::env::var_os("GANTRY_REMOTE").is_none()
+    }
+
+    /// Runs requests concurrently, and returns their results in order.
+    pub async fn all<T>(&self, requests: Vec<impl Future<Output = Result<T>>>) -> Result<Vec<T>> {
+        // sshd refuses connections while ten are still logging in.
+        let limit = if matches!(self.host, Host::Ssh(_)) { 3 } else { 64 };
+        futures_util::StreamExt::buffered(futures_util::stream::iter(requests), limit).try_collect().await
+    }
+
+    /// Returns the daemon address.
+    pub fn host(&self) -> &Host {
+        &self.host
+    }
+
+    /// Returns the API version, negotiating it on first use.
+    pub async fn version(&self) -> Result<&str> {
+        let negotiate = async || {
+            let wanted = std::env::var("DOCKER_API_VERSION").ok().filter(|v| !v.is_empty());
+            if let Some(wanted) = wanted {
+                return Ok(wanted);
+            }
+            let response = self.exchange(Call::get("/_ping"), "/_ping".to_owned(), false).await?;
+            let server =
+                response.headers().get("api-version").and_then(|v| v.to_str().ok()).unwrap_or("1.24");
+            Ok(older(server, API_VERSION).to_owned())
+        };
+        self.version.get_or_try_init(negotiate).await.map(String::as_str)
+    }
+
+    async fn target(&self, call: &Call) -> Result<String> {
+        let prefix = if call.is_versioned { format!("/v{}", self.version().await?) } else { String::new() };
+        Ok(format!("{prefix}{}{}", call.path, call.query.text()))
+    }
+
+    /// Calls a Gantry-specific endpoint and returns the decoded response.
+    pub async fn call<E: TypedEndpoint>(&self, endpoint: E) -> Result<Output<E>> {
+        self.parse(endpoint.into()).await
+    }
+
+    /// Returns the resources of a kind that match the `name=value` filters.
+    pub async fn resources(&self, kind: &str, filters: &[String]) -> Result<Vec<RawResource>> {
+        self.call(ListResources { kind: kind.into(), filters: parse_filters(filters)?, watch: false }).await
+    }
+
+    /// Calls an endpoint like [`Client::call`], adding the `X-Registry-Auth` header.
+    pub async fn call_with_auth<E: TypedEndpoint>(
+        &self,
+        endpoint: E,
+        auth: Option<String>,
+    ) -> Result<Output<E>> {
+        self.parse(Call::from(endpoint).header_option("X-Registry-Auth", auth)).await
+    }
+
+    /// Sends a request and returns the response. Any status other than 2xx or 304 is an error.
+    pub async fn send(&self, call: Call) -> Result<Response<Incoming>> {
+        let (operation, target) = (format!("{} {}", call.method, call.path), self.target(&call).await?);
+        let response = self.exchange(call, target, false).await?;
+        if response.status().is_success() || response.status() == StatusCode::NOT_MODIFIED {
+            return Ok(response);
+        }
+        Err(response_error(response, operation).await)
+    }
+
+    /// Sends a request and decodes the JSON response. An empty or `null` body yields `T::default()`.
+    pub async fn json<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T> {
+        Ok(self.parse::<Option<T>>(call).await?.unwrap_or_default())
+    }
+
+    /// Sends a request and decodes the JSON response, treating an empty body as `null`.
+    async fn parse<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
+        let operation = format!("{} {}", call.method, call.path);
+        let body = self.send(call).await?.into_body().collect().await;
+        let body = body.map_err(|source| Error::Http { operation: operation.clone(), source })?.to_bytes();
+        let text = if body.trim_ascii().is_empty() { b"null".as_slice() } else { &body };
+        serde_json::from_slice(text).map_err(|source| Error::Answer { operation, source })
+    }
+
+    /// Sends a `GET` request and decodes the JSON response.
+    pub async fn get<T: DeserializeOwned + Default>(&self, path: impl Into<String>) -> Result<T> {
+        self.json(Call::get(path)).await
+    }
+
+    /// Sends a request and discards the response body.
+    pub async fn execute(&self, call: Call) -> Result<()> {
+        self.json::<Value>(call).await.map(drop)
+    }
+
+    /// Sends an empty `POST` request and discards the response body.
+    pub async fn post(&self, path: impl Into<String>, query: Query) -> Result<()> {
+        self.execute(Call::post(path).query(query)).await
+    }
+
+    /// Sends a request that upgrades the connection to a raw stream.
+    pub async fn hijack(&self, call: Call) -> Result<Hijacked> {
+        let target = self.target(&call).await?;
+        let operation = format!("{} {}", call.method, call.path);
+        let response = self.exchange(call, target, true).await?;
+        let multiplexed = match response.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok()) {
+            Some("application/vnd.docker.multiplexed-stream") => Some(true),
+            _ => None,
+        };
+        Ok(Hijacked { io: upgraded(response, operation).await?, multiplexed })
+    }
+
+    fn exchange(
+        &self,
+        call: Call,
+        target: String,
+        upgrade: bool,
+    ) -> BoxFuture<'_, Result<Response<Incoming>>> {
+        Box::pin(async move {
+            let host = connect::connect(&self.host).await?;
+            // The manager forwards the caller's identity, so the target node never sees the token.
+            let signed = |call: Call| {
+                call.header_option("authorization", self.token().map(|token| format!("Bearer {token}")))
+            };
+            let Some(node) = &self.node else {
+                return exchange_on(host, signed(call), target, upgrade).await;
+            };
+            let connect = Call::from(ConnectToNode { id: node.clone() });
+            let path = connect.path.clone();
+            let connected = exchange_on(host, signed(connect), path, true).await?;
+            let stream = upgraded(connected, format!("connect to node {node}")).await?;
+            exchange_on(Box::new(stream), call, target, upgrade).await
+        })
+    }
+}
+
+/// Sends a request on a new connection.
+async fn exchange_on(
+    stream: Box<dyn Stream>,
+    call: Call,
+    target: String,
+    upgrade: bool,
+) -> Result<Response<Incoming>> {
+    let operation = format!("{} {}", call.method, call.path);
+    let mut request = Request::builder()
+        .method(call.method)
+        .uri(target)
+        .header(HOST, "gantry")
+        .header("User-Agent", concat!("Gantry-Client/", env!("CARGO_PKG_VERSION")));
+    if let Some(kind) = call.content_type {
+        request = request.header(CONTENT_TYPE, kind);
+    }
+    if upgrade {
+        request = request.header(CONNECTION, "Upgrade").header(UPGRADE, "tcp");
+    }
+    for (name, value) in call.headers {
+        request = request.header(name, value);
+    }
+    let request = request
+        .body(call.body)
+        .map_err(|e| Error::invalid(format!("{operation}: invalid HTTP request: {e}")))?;
+    gantry_http_client::send_over(stream, request).await.map_err(|source| Error::Http { operation, source })
+}
+
+/// Completes an HTTP upgrade and returns the raw connection.
+async fn upgraded(mut response: Response<Incoming>, operation: String) -> Result<TokioIo<Upgraded>> {
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        if response.status().is_success() {
+            return Err(Error::Stream(format!("{operation}: the daemon did not upgrade the connection")));
+        }
+        return Err(response_error(response, operation).await);
+    }
+    let upgraded =
+        hyper::upgrade::on(&mut response).await.map_err(|source| Error::Http { operation, source })?;
+    Ok(TokioIo::new(upgraded))
+}
+
+/// Returns the older of two API versions.
+fn older<'a>(a: &'a str, b: &'a str) -> &'a str {
+    let number = |text: &str| -> (u32, u32) {
+        let (major, minor) = text.split_once('.').unwrap_or((text, "0"));
+        (major.parse().unwrap_or(0), minor.parse().unwrap_or(0))
+    };
+    if number(a) <= number(b) { a } else { b }
+}
+
+async fn response_error(response: Response<Incoming>, operation: String) -> Error {
+    let status = response.status();
+    let body = match response.into_body().collect().await {
+        Ok(body) => body.to_bytes(),
+        Err(source) => return Error::Http { operation, source },
+    };
+    let ErrorBody { message, kind, object } = serde_json::from_slice(&body).unwrap_or_else(|_| {
+        let text = String::from_utf8_lossy(&body).trim().chars().take(1000).collect::<String>();
+        let message = if text.is_empty() { format!("{operation}: HTTP status {status}") } else { text };
+        ErrorBody { message, ..ErrorBody::default() }
+    });
+    Error::Daemon { status: status.as_u16(), kind, message: without_status(message), object }
+}
+
+/// Strips the `rpc error: code = … desc = ` prefix from an error message. Managers add this prefix only for
+/// compatibility with Docker clients.
+fn without_status(message: String) -> String {
+    let rest = message.strip_prefix("rpc error: code = ").and_then(|rest| rest.split_once(" desc = "));
+    rest.map(|(_, rest)| rest.to_owned()).unwrap_or(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_cannot_leave_their_place_in_a_path() {
+        assert_eq!(segment("../a b?c"), "..%2Fa%20b%3Fc");
+        assert_eq!(image_path("localhost:5000/a@sha256:1?"), "localhost:5000/a@sha256:1%3F");
+    }
+
+    #[test]
+    fn filters_of_one_key_are_joined() {
+        let text = parse_filters(&["label=a=b".into(), "Label=c".into(), "status=running".into()])
+            .unwrap()
+            .to_json();
+        assert_eq!(text, r#"{"label":{"a=b":true,"c":true},"status":{"running":true}}"#);
+        assert!(parse_filters(&["x".into()]).is_err());
+    }
+
+    #[test]
+    fn the_older_version_is_spoken() {
+        assert_eq!(older("1.9", "1.51"), "1.9");
+        assert_eq!(older("1.99", "1.51"), "1.51");
+    }
+}

@@ -1,0 +1,192 @@
+//! Decoders for the API's two stream formats: multiplexed stdout/stderr frames and concatenated JSON
+//! documents.
+
+use crate::error::{Error, Result};
+use crate::json::JsonPath;
+use bytes::{Buf, BytesMut};
+use futures_util::TryStreamExt;
+use http_body_util::BodyExt;
+use hyper::Response;
+use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::io;
+use std::marker::PhantomData;
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio_util::io::StreamReader;
+
+/// Maximum frame size in bytes. Without a limit, a malicious peer could force a 4 GiB allocation. Frames from
+/// dockerd are at most 32 KiB.
+const MAX_FRAME: usize = 16 << 20;
+/// Maximum size in bytes of one JSON document in a stream.
+const MAX_DOCUMENT: usize = 64 << 20;
+
+/// Returns a streaming reader for a response body.
+pub fn reader(answer: Response<Incoming>) -> impl AsyncBufRead + Unpin {
+    StreamReader::new(answer.into_body().into_data_stream().map_err(io::Error::other))
+}
+
+/// Demultiplexes framed output into `stdout` and `stderr` until EOF.
+pub async fn copy_framed(
+    mut from: impl AsyncRead + Unpin,
+    mut stdout: impl AsyncWrite + Unpin,
+    mut stderr: impl AsyncWrite + Unpin,
+) -> io::Result<()> {
+    let mut header = [0; 8];
+    loop {
+        match from.read_exact(&mut header).await {
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+            Err(error) => return Err(error),
+        }
+        let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
+        if length > MAX_FRAME {
+            return Err(io::Error::other(format!("the daemon sent an oversized frame of {length} bytes")));
+        }
+        let mut payload = vec![0; length];
+        from.read_exact(&mut payload).await?;
+        match header[0] {
+            2 => {
+                stderr.write_all(&payload).await?;
+                stderr.flush().await?;
+            }
+            0 | 1 => {
+                stdout.write_all(&payload).await?;
+                stdout.flush().await?;
+            }
+            // Stream 3 carries errors from the daemon itself.
+            _ => return Err(io::Error::other(String::from_utf8_lossy(&payload).into_owned())),
+        }
+    }
+}
+
+/// Copies a raw (not multiplexed) output stream until EOF.
+pub async fn copy_raw(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut buffer = vec![0; 32 * 1024];
+    loop {
+        let count = from.read(&mut buffer).await?;
+        if count == 0 {
+            return Ok(());
+        }
+        to.write_all(&buffer[..count]).await?;
+        to.flush().await?;
+    }
+}
+
+/// A streaming decoder for the JSON documents in a response.
+pub struct Documents<T = Value> {
+    body: Incoming,
+    buffer: BytesMut,
+    ended: bool,
+    kind: PhantomData<fn() -> T>,
+}
+
+impl Documents {
+    /// Creates a decoder that yields untyped JSON values.
+    pub fn new(body: Incoming) -> Documents {
+        Documents::from_body(body)
+    }
+}
+
+impl<T: DeserializeOwned> Documents<T> {
+    /// Creates a decoder that yields values of type `T`.
+    pub fn from_body(body: Incoming) -> Documents<T> {
+        Documents { body, buffer: BytesMut::new(), ended: false, kind: PhantomData }
+    }
+
+    /// Returns the next document, or `None` at the end of the stream. This method is cancel safe.
+    pub async fn next(&mut self) -> Result<Option<T>> {
+        loop {
+            if let Some(document) = take_document(&mut self.buffer)? {
+                return Ok(Some(document));
+            }
+            if self.ended {
+                return Ok(None);
+            }
+            match self.body.frame().await {
+                None => {
+                    self.ended = true;
+                    // A trailing number needs a terminator to parse. Other values are either complete or
+                    // truncated.
+                    self.buffer.extend_from_slice(b"\n");
+                }
+                Some(Ok(frame)) => {
+                    if let Some(data) = frame.data_ref() {
+                        self.buffer.extend_from_slice(data);
+                    }
+                }
+                Some(Err(source)) => {
+                    return Err(Error::Http {
+                        operation: "failed to read the daemon's stream".into(),
+                        source,
+                    });
+                }
+            }
+            if self.buffer.len() > MAX_DOCUMENT {
+                return Err(Error::Stream("the daemon sent a JSON document that is too large".into()));
+            }
+        }
+    }
+}
+
+fn take_document<T: DeserializeOwned>(buffer: &mut BytesMut) -> Result<Option<T>> {
+    let mut documents = serde_json::Deserializer::from_slice(buffer).into_iter::<T>();
+    match documents.next() {
+        None => Ok(None),
+        Some(Ok(value)) => {
+            let used = documents.byte_offset();
+            buffer.advance(used);
+            Ok(Some(value))
+        }
+        Some(Err(error)) if error.is_eof() => Ok(None),
+        Some(Err(source)) => Err(Error::Answer { operation: "read the daemon's stream".into(), source }),
+    }
+}
+
+/// Returns the error text of a stream message, if it has one.
+pub fn error_of(message: &Value) -> Option<String> {
+    let text =
+        [message.text("errorDetail.message"), message.text("error")].into_iter().find(|t| !t.is_empty());
+    text.map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn frames_go_to_their_streams() {
+        let mut input = Vec::new();
+        for (kind, text) in [(1u8, "out"), (2, "err"), (1, "more")] {
+            input.extend_from_slice(&[kind, 0, 0, 0, 0, 0, 0, text.len() as u8]);
+            input.extend_from_slice(text.as_bytes());
+        }
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        copy_framed(&input[..], &mut out, &mut err).await.unwrap();
+        assert_eq!((out.as_slice(), err.as_slice()), (&b"outmore"[..], &b"err"[..]));
+        let huge = [1, 0, 0, 0, 255, 255, 255, 255];
+        assert!(copy_framed(&huge[..], &mut out, &mut err).await.is_err());
+    }
+
+    #[test]
+    fn documents_are_taken_one_by_one_and_may_be_cut_anywhere() {
+        let mut buffer = BytesMut::from(&b"{\"a\":1}\r\n{\"b\""[..]);
+        let take = take_document::<Value>;
+        assert_eq!(take(&mut buffer).unwrap().unwrap()["a"], 1);
+        assert!(take(&mut buffer).unwrap().is_none());
+        buffer.extend_from_slice(b":2}");
+        assert_eq!(take(&mut buffer).unwrap().unwrap()["b"], 2);
+        buffer.extend_from_slice(b"nonsense");
+        assert!(take(&mut buffer).is_err());
+    }
+
+    #[test]
+    fn errors_in_the_stream_are_found() {
+        assert_eq!(
+            error_of(&serde_json::json!({"errorDetail": {"message": "a"}, "error": "b"})),
+            Some("a".into())
+        );
+        assert_eq!(error_of(&serde_json::json!({"error": "b"})), Some("b".into()));
+        assert_eq!(error_of(&serde_json::json!({"status": "ok"})), None);
+    }
+}

@@ -1,0 +1,113 @@
+//! Reports the URLs and published ports of an application.
+
+use super::project::{self, key};
+use crate::context::Context;
+use crate::error::Result;
+use crate::json::JsonPath;
+use gantry_endpoints::applications::{IngressRoute, ListRoutes};
+use gantry_model::service::{PortConfig, PublishMode};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+fn is_of_host(port: &PortConfig) -> bool {
+    port.publish_mode == PublishMode::Host
+}
+
+fn read_all(ports: &[Value]) -> impl Iterator<Item = PortConfig> {
+    ports.iter().filter_map(|port| serde_json::from_value(port.clone()).ok())
+}
+
+/// Returns the hostname or IP address at which the user can reach this node, formatted for use in a URL.
+pub async fn host(context: &Context) -> Result<String> {
+    let info: Value = context.client.get("/info").await?;
+    // A user who pushes over SSH reaches this node at the connection's server address.
+    let called = std::env::var("SSH_CONNECTION").unwrap_or_default();
+    let called = called.split(' ').nth(2).filter(|address| !address.is_empty());
+    let known = Some(info.text("Swarm.NodeAddr")).filter(|address| !address.is_empty());
+    Ok(bracketed(known.or(called).unwrap_or("localhost")))
+}
+
+fn bracketed(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
+}
+
+/// An application's services, and where users reach them.
+#[derive(Default)]
+pub struct Addresses {
+    /// The deployed services.
+    pub services: Vec<Value>,
+    host: String,
+    routes: Vec<IngressRoute>,
+}
+
+impl Addresses {
+    /// Fetches the services and routes.
+    pub async fn read(name: &str, context: &Context) -> Result<Self> {
+        let routes = context.client.call(ListRoutes {});
+        let (services, host, routes) =
+            tokio::try_join!(project::services(name, context), host(context), routes)?;
+        Ok(Self { services, host, routes })
+    }
+
+    /// Reports the URLs of the routes, and then the published addresses.
+    pub fn report(&self, context: &Context) {
+        for service in &self.services {
+            let own = self.routes.iter().filter(|route| route.service == service.text("Spec.Name"));
+            let urls: BTreeSet<&str> = own.flat_map(|route| &route.urls).map(String::as_str).collect();
+            if !urls.is_empty() {
+                context.notice(format!(
+                    "{} is available at {}",
+                    key(service),
+                    Vec::from_iter(urls).join(", ")
+                ));
+            }
+        }
+        for service in &self.services {
+            let ports: Vec<_> = read_all(service.list("Endpoint.Ports")).collect();
+            if let Some(text) = addresses(&ports, &self.host) {
+                context.notice(format!("{} is available at {text}", key(service)));
+            }
+        }
+    }
+}
+
+/// Summarizes the addresses of published ports, or returns `None` if there are none.
+fn addresses(ports: &[PortConfig], host: &str) -> Option<String> {
+    /// Maximum number of ports in the summary. A service may publish thousands of ports.
+    const MAX_LISTED_PORTS: usize = 4;
+    let address = |port: &PortConfig| {
+        let own = port.host_ip.filter(|address| !address.is_unspecified());
+        let host = own.map_or_else(|| host.to_owned(), |address| bracketed(&address.to_string()));
+        let number = format!("{}/{}", port.published_port, port.protocol);
+        match (number.trim_end_matches("/tcp"), own) {
+            (number, None) if is_of_host(port) => format!("port {number} of its node"),
+            (number, _) => format!("{host}:{number}"),
+        }
+    };
+    let all: Vec<String> = ports.iter().filter(|port| port.published_port != 0).map(address).collect();
+    match all.len() {
+        0 => None,
+        1..=MAX_LISTED_PORTS => Some(all.join(", ")),
+        count => {
+            Some(format!("{} and {} more", all[..MAX_LISTED_PORTS].join(", "), count - MAX_LISTED_PORTS))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_model::overlay::Transport;
+
+    fn port(published_port: u16) -> PortConfig {
+        PortConfig { published_port, target_port: 80, ..PortConfig::default() }
+    }
+
+    #[test]
+    fn many_addresses_are_counted() {
+        let local = PortConfig { host_ip: "::1".parse().ok(), protocol: Transport::Udp, ..port(53) };
+        assert_eq!(addresses(&[port(80), port(0), local], "here").unwrap(), "here:80, [::1]:53/udp");
+        let many: Vec<PortConfig> = (1..=6).map(port).collect();
+        assert_eq!(addresses(&many, "h").unwrap(), "h:1, h:2, h:3, h:4 and 2 more");
+    }
+}

@@ -1,0 +1,219 @@
+//! Removes an application or some of its services. The managers do the work, and the client follows it.
+
+use super::deployment::{Deployments, IfRunning, pause, retry_unavailable};
+use super::report::Report;
+use super::{grace_period, preview, project};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::event::{Operation, Status};
+use crate::json::JsonPath;
+use gantry_compose::Project;
+use gantry_compose::application::is_generated;
+use gantry_endpoints::applications::{InspectRemoval, RemoveApplication};
+use gantry_model::task_volume::ANONYMOUS_LABEL;
+use gantry_resources::application::api::{DeployRequest, ObjectName};
+use gantry_resources::removal::{RemovalProgress, RemovalRequest, RemovalState, VolumePolicy, WaitingFor};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// After this time, the client says what the removal is waiting for.
+const SLOW_THRESHOLD: Duration = Duration::from_secs(2);
+/// How long after the end of the grace period the client stops waiting.
+const OVERDUE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What to remove, and how.
+#[derive(Debug, Default)]
+pub struct Options<'a> {
+    /// The keys of the services to remove, or `None` for the whole application.
+    pub services: Option<Vec<String>>,
+    /// The volumes to remove too.
+    pub volumes: VolumePolicy,
+    /// The application's project, if it is known. What it declares as external is kept.
+    pub project: Option<&'a Project>,
+    /// What to do about a running deployment.
+    pub if_running: IfRunning,
+    /// Overrides the services' stop grace period, in seconds. A negative value waits without a limit.
+    pub timeout: Option<i64>,
+    /// Whether to only report what would be removed.
+    pub dry_run: bool,
+}
+
+/// Starts a removal and follows it. Fails if data remains on a node that is down, or if the removal stops
+/// making progress. The managers continue it in both cases.
+pub async fn run(name: &str, options: Options<'_>, context: &Context) -> Result<()> {
+    let Options { services, volumes, project, if_running, timeout, dry_run } = options;
+    let external = project.into_iter().flat_map(external_objects).collect();
+    let body =
+        RemovalRequest { services, volumes, external, replace: if_running == IfRunning::Cancel, dry_run };
+    if dry_run {
+        let plan = context.client.call(RemoveApplication { name: name.into(), body }).await?;
+        let services = plan.services.into_iter().map(ObjectName::Service);
+        services
+            .chain(plan.removed)
+            .for_each(|object| preview::report_object(Operation::Remove, &object, context));
+        for kept in plan.kept {
+            let reason = kept
+                .user
+                .map_or("not created by the application".to_owned(), |user| format!("in use by {user}"));
+            context.output(format!("keep   {}: {reason}", kept.object));
+        }
+        return Ok(());
+    }
+    let is_meant = |key: &str| body.services.as_ref().is_none_or(|keys| keys.iter().any(|it| it == key));
+    grace_period::give(name, is_meant, timeout, context).await?;
+    let submit =
+        async || context.client.call(RemoveApplication { name: name.into(), body: body.clone() }).await;
+    let first = Deployments::new(name, context).when_due(if_running, submit).await?;
+    let mut report = Report::new(context);
+    if first.services.is_empty() {
+        report.say(name, "not running", true);
+    }
+    for key in &first.services {
+        report.say(key, "stopping", false);
+        Operation::Remove.report(Status::Working, "Service", key, context);
+    }
+    let grace_period = timeout.map_or(first.grace_period, |it| u64::try_from(it).unwrap_or(u64::MAX));
+    let deadline = Duration::from_secs(grace_period).saturating_add(OVERDUE_TIMEOUT);
+    let last = follow(first.clone(), deadline, &mut report, context).await?;
+    for key in first.services.iter().filter(|_| last.waiting.iter().all(|it| it.tasks.is_empty())) {
+        report.say(key, "removed", true);
+        Operation::Remove.report(Status::Done, "Service", key, context);
+    }
+    for object in &last.removed {
+        if let ObjectName::Volume(_) = object {
+            report.say(&object.to_string(), "removed", true);
+        }
+        Operation::Remove.report_object(object, context);
+    }
+    drop(report);
+    first.kept.union(&last.kept).for_each(|kept| context.warn(kept.to_string()));
+    let waiting = last.waiting.iter().map(|it| format!("node {} {}", it.node, describe(it)));
+    let waiting = Vec::from_iter(waiting).join("; ");
+    match last.state {
+        RemovalState::Finished => Ok(()),
+        // Containers on a node that is down get no traffic, but data that still exists must not be reported
+        // as deleted.
+        RemovalState::Blocked if last.waiting.iter().all(|it| it.volumes.is_empty()) => {
+            context.warn(format!("{waiting}. The removal continues when the node returns"));
+            Ok(())
+        }
+        RemovalState::Blocked | RemovalState::Running => Err(Error::Stream(format!(
+            "the removal of {name} has not finished: {waiting}. The managers continue it. To see its \
+             progress, run this command again"
+        ))),
+    }
+}
+
+/// Returns the objects that a project declares as external, although it may once have created them.
+fn external_objects(project: &Project) -> impl Iterator<Item = ObjectName> {
+    let volumes = project.volumes.values().filter(|it| it.external);
+    let networks = project.networks.values().filter(|it| it.external);
+    let secrets = project.secrets.values().filter(|it| it.external && !is_generated(it));
+    let configs = project.configs.values().filter(|it| it.external);
+    volumes
+        .map(|it| ObjectName::Volume(it.name.clone()))
+        .chain(networks.map(|it| ObjectName::Network(it.name.clone())))
+        .chain(secrets.map(|it| ObjectName::Secret(it.name.clone())))
+        .chain(configs.map(|it| ObjectName::Config(it.name.clone())))
+}
+
+/// Polls a removal until it has finished, needs a node that is down, or has made no progress for `deadline`.
+async fn follow(
+    mut progress: RemovalProgress,
+    deadline: Duration,
+    report: &mut Report,
+    context: &Context,
+) -> Result<RemovalProgress> {
+    let (begun, mut changed_at, mut shown) = (Instant::now(), Instant::now(), BTreeSet::new());
+    while progress.state == RemovalState::Running && changed_at.elapsed() < deadline {
+        let (polled_at, name) = (Instant::now(), &progress.name);
+        let next = match retry_unavailable(async || {
+            context.client.call(InspectRemoval { name: name.clone() }).await
+        })
+        .await
+        {
+            Err(error) if error.is_not_found() => {
+                return Err(Error::Stream(format!("removal {name} was canceled, or its result has expired")));
+            }
+            next => next?,
+        };
+        if next.waiting != progress.waiting {
+            changed_at = Instant::now();
+        }
+        progress = next;
+        let is_slow = |it: &&WaitingFor| !it.tasks.is_empty() || !it.error.is_empty();
+        for waiting in progress.waiting.iter().filter(is_slow).filter(|_| begun.elapsed() > SLOW_THRESHOLD) {
+            report.say(&format!("node {}", waiting.node), &describe(waiting), false);
+            shown.insert(waiting.node.clone());
+        }
+        for node in shown.extract_if(.., |node| progress.waiting.iter().all(|it| it.node != *node)) {
+            report.say(&format!("node {node}"), "done", true);
+        }
+        if progress.state == RemovalState::Running {
+            pause(begun, polled_at).await;
+        }
+    }
+    Ok(progress)
+}
+
+/// Describes what remains on a node, as in "is down, and still has task shop_web.1".
+fn describe(WaitingFor { is_down, tasks, volumes, error, .. }: &WaitingFor) -> String {
+    let tasks = tasks.iter().map(|task| format!("task {task}"));
+    let left =
+        Vec::from_iter(tasks.chain(volumes.iter().map(|volume| format!("volume {volume}")))).join(", ");
+    match (is_down, error.is_empty()) {
+        (true, _) => format!("is down, and still has {left}"),
+        (false, false) => format!("could not be cleaned up: {error}"),
+        (false, true) if left.is_empty() => "is being cleaned up".to_owned(),
+        (false, true) => format!("still has {left}"),
+    }
+}
+
+/// Implements `--renew-anon-volumes`. Removes every service that mounts an anonymous volume, either directly
+/// or through `volumes_from`, and removes those volumes. The deployment that follows recreates both the
+/// services and the volumes.
+pub(crate) async fn remove_anonymous_volumes(
+    name: &str,
+    request: &DeployRequest,
+    timeout: Option<i64>,
+    context: &Context,
+) -> Result<()> {
+    let is_deployed = |service: &Value| request.services.contains_key(project::key(service));
+    let has_anonymous = |service: &Value| {
+        let mounts = service.list("Spec.TaskTemplate.ContainerSpec.Mounts");
+        mounts.iter().any(|mount| mount.at("VolumeOptions.Labels").get(ANONYMOUS_LABEL).is_some())
+    };
+    let services = project::services(name, context).await?;
+    let (mut chosen, mut others): (Vec<Value>, Vec<Value>) =
+        services.into_iter().partition(|service| is_deployed(service) && has_anonymous(service));
+    while let Some(index) =
+        others.iter().position(|other| chosen.iter().any(|owner| has_volumes_from(other, owner)))
+    {
+        let other = others.swap_remove(index);
+        if !is_deployed(&other)
+            && !request.remove_first.iter().any(|orphan| orphan == other.text("Spec.Name"))
+        {
+            return Err(Error::invalid(format!(
+                "cannot renew the anonymous volumes of {name} because service {} also mounts those volumes \
+                 through volumes_from. Either add that service to this command, or remove that service \
+                 first",
+                project::key(&other)
+            )));
+        }
+        chosen.push(other);
+    }
+    if chosen.is_empty() {
+        return Ok(());
+    }
+    let services = Some(chosen.iter().map(|service| project::key(service).to_owned()).collect());
+    let options = Options { services, volumes: VolumePolicy::Anonymous, timeout, ..Options::default() };
+    run(name, options, &context.quiet(true)).await
+}
+
+fn has_volumes_from(service: &Value, owner: &Value) -> bool {
+    let sources = service.list("Spec.TaskTemplate.ContainerSpec.GantryHostConfig.VolumesFrom").iter();
+    let mut services =
+        sources.filter_map(|source| source.as_str()?.strip_prefix("service:")?.split(':').next());
+    services.any(|name| name == owner.text("Spec.Name"))
+}

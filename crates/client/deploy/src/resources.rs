@@ -1,0 +1,98 @@
+//! Checks a project's external objects, and finds its orphaned services.
+
+use super::{project, removal};
+use crate::client::segment;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::json::JsonPath;
+use gantry_compose::Project;
+use gantry_compose::application::{is_generated, service_name};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// Checks that all resources declared as external exist.
+pub async fn check_external(project: &Project, context: &Context) -> Result<()> {
+    let networks = project.networks.iter().filter(|(_, network)| network.external);
+    let networks = networks.map(|(key, network)| ("networks", key, &network.name));
+    let secrets = project.secrets.iter().filter(|(_, secret)| secret.external && !is_generated(secret));
+    let secrets = secrets.map(|(key, secret)| ("secrets", key, &secret.name));
+    let configs = project.configs.iter().filter(|(_, config)| config.external);
+    let configs = configs.map(|(key, config)| ("configs", key, &config.name));
+    let volumes = project.volumes.iter().filter(|(_, volume)| volume.external);
+    let volumes = volumes.map(|(key, volume)| ("volumes", key, &volume.name));
+    let check = async |(kind, key, name): (&str, &String, &String)| {
+        let path = format!("/{kind}/{}", segment(name));
+        if kind == "volumes" && is_elsewhere(&path, context).await {
+            return Ok(());
+        }
+        let exists = match context.client.get::<Value>(path).await {
+            // Inspect also matches ID prefixes, so require an exact match. As in `docker stack deploy`, only
+            // a network may be referenced by its full ID (`Id`).
+            Ok(found) => ["Name", "Spec.Name", "Id"].iter().any(|key| found.text(key) == name),
+            Err(error) if error.is_not_found() => false,
+            Err(error) => return Err(error),
+        };
+        if !exists {
+            let noun = kind.trim_end_matches('s');
+            let hint = format!("it is declared as external; create it first with `gantry {noun} create`");
+            let key = format!("{kind}.{key}");
+            let place = project.locations.prefix(&key);
+            return Err(Error::invalid(format!("{place}{key}: {noun} {name} not found: {hint}")));
+        }
+        Ok(())
+    };
+    let all = networks.chain(secrets).chain(configs).chain(volumes);
+    context.client.all(all.map(check).collect()).await.map(drop)
+}
+
+/// Returns whether a volume exists on any ready node. `path` is the API path for inspecting the volume.
+async fn is_elsewhere(path: &str, context: &Context) -> bool {
+    let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
+    let ready = nodes.list("").iter().filter(|node| node.text("Status.State") == "ready");
+    for node in ready {
+        if context.on_node(node.text("ID")).client.get::<Value>(path).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns the names of the orphaned services to remove. A service is orphaned if it is deployed but no
+/// longer defined in the Compose files.
+///
+/// If `remove` or `COMPOSE_REMOVE_ORPHANS` is set, returns all orphaned services. Otherwise, warns
+/// about them and returns an empty list. Setting `COMPOSE_IGNORE_ORPHANS` suppresses the warning.
+pub fn lost(project: &Project, services: &[Value], remove: bool, context: &Context) -> Vec<String> {
+    let is_on = |name: &str| {
+        let value = project.variables.get(name).map(String::as_str);
+        matches!(value, Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
+    };
+    let named = |name: &String| service_name(&project.name, name);
+    let known: BTreeSet<String> = project.services.keys().chain(project.disabled.keys()).map(named).collect();
+    let lost = services.iter().filter(|service| !known.contains(service.text("Spec.Name")));
+    if remove || is_on("COMPOSE_REMOVE_ORPHANS") {
+        return lost.map(|service| service.text("Spec.Name").to_owned()).collect();
+    }
+    let names: Vec<&str> = lost.map(project::key).collect();
+    if !names.is_empty() && !is_on("COMPOSE_IGNORE_ORPHANS") {
+        context.warn(format!(
+            "found services that are not in the Compose files: {}; use --remove-orphans to remove \
+             them",
+            names.join(", ")
+        ));
+    }
+    Vec::new()
+}
+
+/// Removes services that are no longer defined in the Compose files.
+pub async fn remove_orphans(project: &Project, context: &Context) -> Result<()> {
+    let services = project::services(&project.name, context).await?;
+    let names = lost(project, &services, true, context);
+    let orphans = services.iter().filter(|it| names.iter().any(|name| name == it.text("Spec.Name")));
+    let services: Vec<String> = orphans.map(|it| project::key(it).to_owned()).collect();
+    if services.is_empty() {
+        return Ok(());
+    }
+    let options = removal::Options { services: Some(services), ..removal::Options::default() };
+    removal::run(&project.name, options, &context.quiet(true)).await
+}

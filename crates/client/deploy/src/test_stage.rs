@@ -1,0 +1,82 @@
+//! Runs a project's tests by building the stage `test` of its Dockerfiles.
+
+use super::images;
+use crate::client::{Call, image_path};
+use crate::context::Context;
+use crate::error::Result;
+use gantry_client::build::{self, BuildOutcome, Options};
+use gantry_compose::Project;
+use gantry_compose::model::Build;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+const STAGE: &str = "test";
+/// The temporary tag of an image that other builds use.
+const BASE_TAG: &str = "gantry-test";
+
+/// Builds each test stage, without changing the project's tags. Fails at the first one that fails.
+pub async fn run(project: &Project, log: &mut String, context: &Context) -> Result<()> {
+    if !project.services.values().filter_map(|it| it.build.as_ref()).any(has_stage) {
+        return Ok(());
+    }
+    // The tag of a service that others build on still names the previous commit's image.
+    let used = BTreeSet::from_iter(project.services.values().flat_map(images::bases));
+    let (mut renamed, mut bases) = (project.clone(), BTreeMap::new());
+    for (key, service) in renamed.services.iter_mut().filter(|(key, _)| used.contains(key.as_str())) {
+        let Some(build) = &mut service.build else { continue };
+        (build.tags, build.cache_to) = Default::default();
+        service.image = format!("{}-{}:{BASE_TAG}", project.name, key.to_lowercase());
+        bases.insert(key.clone(), service.image.clone());
+    }
+    let tested = test(&renamed, &bases, log, context).await;
+    for image in bases.values() {
+        // It may not have been built, and the next run replaces it.
+        drop(context.client.execute(Call::delete(format!("/images/{}", image_path(image)))).await);
+    }
+    tested
+}
+
+/// Builds the services that are keys of `bases`, and the test stages.
+async fn test(
+    project: &Project,
+    bases: &BTreeMap<String, String>,
+    log: &mut String,
+    context: &Context,
+) -> Result<()> {
+    for key in images::order(project) {
+        if bases.contains_key(&key) {
+            images::build::run(project, &key, |_| {}, log, context).await?;
+        }
+        if !project.services.get(&key).and_then(|it| it.build.as_ref()).is_some_and(has_stage) {
+            continue;
+        }
+        context.progress(format!("{key}: running tests"));
+        let only_test = |it: &mut Options| {
+            (it.target, it.names, it.cache_to) = (Some(STAGE.to_owned()), Vec::new(), Vec::new())
+        };
+        let known = build::known(context).await?;
+        match images::build::run(project, &key, only_test, log, context).await {
+            Ok(BuildOutcome::Image(image)) => build::forget(&image, &known, context).await,
+            Ok(BuildOutcome::Report(_)) => {}
+            Err(error) => {
+                context.notice(format!("the tests of service {key} failed, so nothing was deployed"));
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A Dockerfile that cannot be read has no stages here. The build that follows reports the problem.
+fn has_stage(build: &Build) -> bool {
+    let read = |name: &str| std::fs::read(Path::new(&build.context).join(name));
+    let text = match (build.dockerfile_inline.as_str(), build.dockerfile.as_str()) {
+        ("", "" | "Dockerfile") => read("Dockerfile").or_else(|_| read("dockerfile")).unwrap_or_default(),
+        ("", name) => read(name).unwrap_or_default(),
+        (inline, _) => inline.into(),
+    };
+    let stages = gantry_dockerfile::parse(&text).map(|file| file.stages).unwrap_or_default();
+    stages
+        .iter()
+        .any(|stage| stage.from.name.as_ref().is_some_and(|(_, name)| name.eq_ignore_ascii_case(STAGE)))
+}
