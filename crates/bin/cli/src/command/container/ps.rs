@@ -161,8 +161,8 @@ fn ports(ports: &[Port]) -> String {
     }
     let span =
         |(first, last): (u16, u16)| if first == last { first.to_string() } else { format!("{first}-{last}") };
-    // Docker lists published ports first.
-    ranges.sort_by_key(|range| (range.public.0 == 0, range.ip.contains(':'), range.private.0));
+    // Docker lists the ports that have another number on the host last.
+    ranges.sort_by_key(|it| (![0, it.private.0].contains(&it.public.0), it.private.0, it.ip.contains(':')));
     let texts = ranges.iter().map(|range| {
         let ip = if range.ip.contains(':') { format!("[{}]", range.ip) } else { range.ip.clone() };
         match range.public.0 {
@@ -192,7 +192,7 @@ mod tests {
             port("", None, 90, "udp"),
             port("", None, 91, "udp"),
         ];
-        assert_eq!(ports(&all), "0.0.0.0:80-81->80-81/tcp, [::]:8000->80/tcp, [::]:8001->81/tcp, 90-91/udp");
+        assert_eq!(ports(&all), "0.0.0.0:80-81->80-81/tcp, 90-91/udp, [::]:8000->80/tcp, [::]:8001->81/tcp");
         assert_eq!(ports(&[]), "");
     }
 
