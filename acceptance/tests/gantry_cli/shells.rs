@@ -27,12 +27,10 @@ fn walk(gantry: &Docker, words: &[String], count: &mut usize) {
     line.push("--help".to_owned());
     let help = gantry.try_run(&line);
     assert!(help.code == 0 && help.err.is_empty(), "{line:?}: {}", help.err);
-    assert!(
-        help.out
-            .contains(&format!("Usage: gantry{}", words.iter().map(|w| format!(" {w}")).collect::<String>())),
-        "{line:?}: {}",
-        help.out
-    );
+    // `daemon` and `cri` share their help, which has a usage line for each.
+    let command = words.iter().fold("gantry".to_owned(), |command, word| format!("{command} {word}"));
+    let usage = help.out.split("\n\n").find(|section| section.starts_with("Usage: "));
+    assert!(usage.is_some_and(|usage| usage.contains(&command)), "{line:?}: {}", help.out);
     assert!(help.out.lines().all(|l| l.chars().count() <= 100), "{line:?}: a line is too long\n{}", help.out);
     *count += 1;
     for next in listed(&help.out) {
