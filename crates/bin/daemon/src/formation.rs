@@ -217,7 +217,7 @@ impl Formation {
     ) -> Result<(), Pending> {
         let quorum =
             if self.settings.has_fixed_peers() { Quorum::Majority } else { Quorum::All }(peers.len());
-        let count = self.settings.managers.unwrap_or(1);
+        let count = self.settings.cluster_managers.unwrap_or(1);
         // Waiting for a timeout in each phase would give other proposers time to override the ballot.
         peers.retain(|peer| !silent.contains_key(peer));
         // A ballot must not be used twice, even after a restart.
@@ -242,7 +242,7 @@ impl Formation {
 
     async fn peers(&self) -> Result<BTreeSet<IpAddr>, Pending> {
         let mut addresses = BTreeSet::new();
-        for peer in &self.settings.peers {
+        for peer in &self.settings.cluster_peers {
             let found = tokio::net::lookup_host((peer.as_str(), 0)).await;
             addresses.extend(found.map_err(|error| Pending::Resolve(peer.clone(), error))?.map(|it| it.ip()));
         }

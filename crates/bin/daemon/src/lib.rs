@@ -34,7 +34,6 @@ pub mod systemd;
 pub use gantry_worker::enter as enter_jail;
 
 use gantry_model::error::chain;
-use settings::Invocation;
 use std::process::ExitCode;
 
 /// Runs `gantry resolver`, the DNS server that the daemon spawns. The resolver keeps serving while the daemon
@@ -71,18 +70,16 @@ pub fn cri(args: &[String]) -> ExitCode {
 }
 
 fn run(args: &[String], serve: fn(settings::Settings) -> Result<(), start::StartError>) -> ExitCode {
-    let settings = match settings::of_command_line(args) {
-        Ok(Invocation::Validate(settings)) => return validate(&settings),
-        Ok(Invocation::Halt(settings)) => {
+    let settings = match settings::read(args, true) {
+        Ok(settings) if settings.validate => return validate(&settings),
+        Ok(settings) if settings.halt => {
             logging::init(&settings.log_level, settings.log_format);
-            return exit_code(start::halt::run(*settings));
+            return exit_code(start::halt::run(settings));
         }
-        Ok(Invocation::HandOver(cgroup)) => {
-            return exit_code(
-                systemd::HelperCgroup::open(&cgroup).and_then(|helper_cgroup| helper_cgroup.gather()),
-            );
+        Ok(settings::Settings { handover: true, delegated_cgroup: Some(cgroup), .. }) => {
+            return exit_code(systemd::HelperCgroup::open(&cgroup).and_then(|cgroup| cgroup.gather()));
         }
-        Ok(Invocation::Run(settings)) => *settings,
+        Ok(settings) => settings,
         Err(error) => return error.report("gantry daemon"),
     };
     if settings.otlp_endpoint.is_some() {

@@ -1,9 +1,8 @@
 //! Runs the built-in registry, either inside the daemon or standalone as `gantry registry`.
 
 use crate::lock::{DataLock, LockError};
-use crate::settings::embedded_registry;
-use crate::settings::flags::{self, option, switch};
-use crate::settings::{EmbeddedRegistrySettings, LogFormat, RegistryAccess, SettingsError};
+use crate::settings::{self, EmbeddedRegistrySettings, LogFormat, RegistryAccess, SettingsError};
+use clap::{Args, FromArgMatches};
 use gantry_model::error::chain;
 use gantry_registry::access::{HtpasswdError, TokenError};
 use gantry_registry::problem::Problem;
@@ -98,13 +97,13 @@ impl RunningRegistry {
     pub async fn start(
         path: PathBuf,
         address: SocketAddr,
-        told: &EmbeddedRegistrySettings,
-        reach: &RegistryAccess,
+        settings: &EmbeddedRegistrySettings,
+        access: &RegistryAccess,
         authorizer: Option<Arc<RegistryAuthorizer>>,
     ) -> Result<Self, RegistryError> {
-        let http_ingress = security_config(told, authorizer)?;
-        if http_ingress.tls.is_none()
-            && !matches!(http_ingress.access.method, AuthMethod::Open)
+        let options = security_config(settings, authorizer)?;
+        if options.tls.is_none()
+            && !matches!(options.access.method, AuthMethod::Open)
             && !address.ip().is_loopback()
         {
             tracing::warn!(%address, "the registry has no TLS. Unless a proxy in front of the registry terminates TLS, passwords and tokens are sent in cleartext");
@@ -112,32 +111,36 @@ impl RunningRegistry {
         let lock = DataLock::claim(&path)?;
         let listener = tokio::net::TcpListener::bind(address).await;
         let listener = listener.map_err(|source| RegistryError::Address { address, source })?;
-        let registries = Arc::new(reach.registries().map_err(Box::new)?);
+        let registries = Arc::new(access.registries().map_err(Box::new)?);
         let setup = RegistryConfig {
-            options: Options { untagged: told.untagged, redirect: !told.no_redirect, ..Options::default() },
-            bucket: told.storage.clone(),
-            role: told.role(),
+            options: Options {
+                untagged: settings.retention(),
+                redirect: !settings.no_redirect,
+                ..Options::default()
+            },
+            bucket: settings.storage.clone(),
+            role: settings.role(),
             remote_config: gantry_registry::RemoteConfig {
                 registries,
-                credentials: told.remote_auth.clone(),
+                credentials: settings.remote_auth.clone(),
             },
         };
         let dir = path.clone();
         let registry = gantry_task::spawn_blocking(move || open(&dir, setup)).await;
         let registry = registry.map_err(RegistryError::Interrupted)??;
-        gc::record_storage(&path, told.storage.as_ref()).map_err(|source| RegistryError::System {
+        gc::record_storage(&path, settings.storage.as_ref()).map_err(|source| RegistryError::System {
             operation: "record the storage location in the registry directory",
             source,
         })?;
         let stop = CancellationToken::new();
         let ending = stop.clone();
-        gc::listen(Arc::clone(&registry), &path, told.untagged, stop.clone()).map_err(|source| {
+        gc::listen(Arc::clone(&registry), &path, settings.retention(), stop.clone()).map_err(|source| {
             RegistryError::System { operation: "listen on the registry control socket", source }
         })?;
-        let tls = http_ingress.tls.is_some();
+        let tls = options.tls.is_some();
         let served = Arc::clone(&registry);
         let task = gantry_task::spawn(async move {
-            if let Err(error) = served.serve(listener, http_ingress, ending).await {
+            if let Err(error) = served.serve(listener, options, ending).await {
                 tracing::error!(%address, %error, "the registry stopped unexpectedly");
             }
         });
@@ -162,35 +165,31 @@ fn open(dir: &Path, setup: RegistryConfig) -> Result<Arc<Registry>, RegistryErro
 
 /// Builds the registry's TLS and authentication options.
 fn security_config(
-    told: &EmbeddedRegistrySettings,
+    settings: &EmbeddedRegistrySettings,
     authorizer: Option<Arc<RegistryAuthorizer>>,
 ) -> Result<ServeOptions, RegistryError> {
-    let tls = match (&told.tls_cert, &told.tls_key) {
+    let tls = match (&settings.tls_cert, &settings.tls_key) {
         (Some(certificate), Some(key)) => Some(Tls::open(certificate, key)?),
         _ => None,
     };
-    let token = &told.token;
-    let method = match (&told.htpasswd, &token.realm, &token.service, &token.issuer, &token.certificate) {
+    let token = (&settings.auth_token_realm, &settings.auth_token_service, &settings.auth_token_issuer);
+    let method = match (&settings.htpasswd, token, &settings.auth_token_certificate) {
         (Some(users), ..) => AuthMethod::Users(Users::open(users)?),
-        (None, Some(realm), Some(service), Some(issuer), Some(certificate)) => {
+        (None, (Some(realm), Some(service), Some(issuer)), Some(certificate)) => {
             AuthMethod::Tokens(Tokens::open(realm, service, issuer, certificate)?)
         }
         _ => AuthMethod::Open,
     };
     let authorizer = authorizer.map(|authorizer| authorizer as _);
-    Ok(ServeOptions { tls, access: Access { method, anonymous_pull: told.anonymous_pull, authorizer } })
+    Ok(ServeOptions { tls, access: Access { method, anonymous_pull: settings.anonymous_pull, authorizer } })
 }
 
 /// Returns the command-line definition of `gantry registry`.
 pub fn command() -> clap::Command {
-    clap::Command::new("gantry registry")
+    settings::customize(Arguments::augment_args(clap::Command::new("gantry registry")))
+        .mut_args(|arg| arg.help_heading(None))
         .override_usage("gantry registry [OPTIONS]\n       gantry registry gc [OPTIONS]")
         .about("Serve an OCI registry, by default on 127.0.0.1:5000. Use `gantry registry gc` to run garbage collection")
-        .arg(option("data", "DIR", "Directory in which images are stored. If --storage is set, images are stored in S3 instead, and this directory holds only partial uploads [default: /var/lib/gantry-registry]"))
-        .args(embedded_registry::flags(""))
-        .arg(option("insecure-registry", "HOST", "Allow connections to this remote registry over plain HTTP or without certificate verification. May be repeated").id("insecure-registries"))
-        .arg(option("certs-dir", "DIR", "Directory of CA certificates for remote registries, with one HOST[:PORT] subdirectory per registry [default: /etc/gantry/certs.d]"))
-        .arg(switch("debug", "Enable debug logging").short('D'))
         .after_help("Without --htpasswd or --auth-token-*, every client may push, pull and delete.
 
 Examples:
@@ -198,27 +197,29 @@ Examples:
   gantry registry --data /srv/registry")
 }
 
-/// The parsed arguments of `gantry registry`.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Invocation {
-    registry: EmbeddedRegistrySettings,
-    reach: RegistryAccess,
+#[derive(Debug, Args)]
+struct Arguments {
+    /// Directory in which images are stored. If --storage is set, images are stored in S3 instead, and this
+    /// directory holds only partial uploads
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
     data: PathBuf,
+    #[command(flatten)]
+    registry: EmbeddedRegistrySettings,
+    /// Allow connections to this remote registry over plain HTTP or without certificate verification
+    #[arg(long, value_name = "HOST")]
+    insecure_registry: Vec<String>,
+    /// Directory of CA certificates for remote registries, with one `HOST[:PORT]` subdirectory per registry
+    /// [default: /etc/gantry/certs.d]
+    #[arg(long, value_name = "DIR")]
+    certs_dir: Vec<PathBuf>,
+    /// Enable debug logging
+    #[arg(short = 'D', long)]
     debug: bool,
 }
 
-fn parse(args: &[String]) -> Result<Invocation, SettingsError> {
-    let mut parsed = Invocation { data: DEFAULT_DATA_DIR.into(), ..Invocation::default() };
-    for (name, value) in flags::parse(command(), args)? {
-        match name.as_str() {
-            "data" => parsed.data = value.into(),
-            "debug" => parsed.debug = crate::settings::flag(&name, &value)?,
-            _ if parsed.registry.apply(&name, &value)? || parsed.reach.apply(&name, &value)? => {}
-            _ => return Err(SettingsError::UnknownSetting(name)),
-        }
-    }
-    parsed.registry.check()?;
-    Ok(parsed)
+fn parse(args: &[String]) -> Result<Arguments, SettingsError> {
+    let arguments = Arguments::from_arg_matches(&settings::parse(&command(), args)?)?;
+    arguments.registry.check().map(|()| arguments)
 }
 
 /// Runs `gantry registry` until SIGTERM or SIGINT. The exit code is 2 for invalid flags and 1 for other
@@ -227,12 +228,12 @@ pub fn main(args: &[String]) -> ExitCode {
     if args.first().is_some_and(|word| word == "gc") {
         return gc::main(&args[1..]);
     }
-    let Invocation { registry, reach, data, debug } = match parse(args) {
+    let Arguments { data, registry, insecure_registry, certs_dir, debug } = match parse(args) {
         Ok(parsed) => parsed,
         Err(error) => return error.report("gantry registry"),
     };
     crate::logging::init(if debug { "debug" } else { "info" }, LogFormat::Text);
-    match run(&registry, &reach, data) {
+    match run(&registry, &RegistryAccess::new(insecure_registry, certs_dir), data) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("gantry registry: {}", chain(&error));
@@ -241,18 +242,22 @@ pub fn main(args: &[String]) -> ExitCode {
     }
 }
 
-fn run(told: &EmbeddedRegistrySettings, reach: &RegistryAccess, data: PathBuf) -> Result<(), RegistryError> {
+fn run(
+    settings: &EmbeddedRegistrySettings,
+    access: &RegistryAccess,
+    data: PathBuf,
+) -> Result<(), RegistryError> {
     let system = |operation| move |source| RegistryError::System { operation, source };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("gantry-registry")
         .build()
         .map_err(system("start the async runtime"))?;
-    let address = told.listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 5000)));
+    let address = settings.listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 5000)));
     let result = runtime.block_on(async {
         let mut term = signal(SignalKind::terminate()).map_err(system("listen for signals"))?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(system("listen for signals"))?;
-        let mut registry = RunningRegistry::start(data, address, told, reach, None).await?;
+        let mut registry = RunningRegistry::start(data, address, settings, access, None).await?;
         tokio::select! {
             _ = term.recv() => {}
             _ = interrupt.recv() => {}
@@ -270,7 +275,7 @@ fn run(told: &EmbeddedRegistrySettings, reach: &RegistryAccess, data: PathBuf) -
 mod tests {
     use super::*;
 
-    fn parsed(line: &str) -> Result<Invocation, String> {
+    fn parsed(line: &str) -> Result<Arguments, String> {
         let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         parse(&args).map_err(|error| error.to_string())
     }
@@ -278,19 +283,31 @@ mod tests {
     #[test]
     fn flags_of_the_registry_are_read() {
         let found = parsed("--listen 0.0.0.0:5000 --data=/d --anonymous-pull --htpasswd /h -D");
-        let registry = EmbeddedRegistrySettings {
-            listen: Some(SocketAddr::from(([0, 0, 0, 0], 5000))),
-            htpasswd: Some("/h".into()),
-            anonymous_pull: true,
-            ..EmbeddedRegistrySettings::default()
-        };
-        assert_eq!(
-            found,
-            Ok(Invocation { registry, data: "/d".into(), debug: true, ..Invocation::default() })
-        );
+        let Arguments { data, registry, debug, .. } = found.unwrap();
+        assert_eq!((data, debug, registry.anonymous_pull), ("/d".into(), true, true));
+        assert_eq!((registry.listen, registry.htpasswd), ("0.0.0.0:5000".parse().ok(), Some("/h".into())));
         assert!(parsed("--help").unwrap_err().contains("--cache-of"));
         assert!(parsed("serve").unwrap_err().contains("serve"));
         assert!(parsed("--colour x").unwrap_err().contains("unexpected argument '--colour'"));
         assert!(parsed("--tls-cert /c").unwrap_err().contains("--tls-key"));
+    }
+
+    #[test]
+    fn incomplete_and_conflicting_settings_are_refused() {
+        let token = "--auth-token-realm=https://a --auth-token-service=s --auth-token-issuer=i \
+                     --auth-token-certificate=/c";
+        parsed(token).unwrap();
+        parsed("--cache-of=docker.io --keep-unused=7d --storage=s3://b/p?region=r").unwrap();
+        for (line, reason) in [
+            ("--auth-token-realm=https://a", "requires all of"),
+            (&format!("{token} --htpasswd=/h"), "not both"),
+            ("--listen=everywhere", "invalid value"),
+            ("--cache-of=docker.io --replicate-to=b.example", "mutually exclusive"),
+            ("--read-only --replicate-to=b.example", "mutually exclusive"),
+            ("--replicate-to=b.example --keep-unused=7d", "needs --cache-of"),
+            ("--cache-of=docker.io --keep-last=1", "use --keep-unused"),
+        ] {
+            assert!(parsed(line).unwrap_err().contains(reason), "{line}");
+        }
     }
 }

@@ -267,7 +267,8 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     authorizer.serve(Arc::clone(&daemon.authorizer));
     let mut listeners = vec![Listener::Cluster(arrivals)];
     listeners.extend(
-        listen::all(&settings.hosts, settings.tls.as_ref(), settings.group.as_deref(), activated).await?,
+        listen::all(&settings.hosts, settings.tls_files().as_ref(), settings.group.as_deref(), activated)
+            .await?,
     );
     let metrics = match settings.metrics_addr {
         Some(address) => Some(listen::plain(address).await?),
@@ -452,14 +453,14 @@ fn register_controllers(settings: &Settings, daemon: &Daemon) {
     if settings.otlp_endpoint.is_some() {
         controllers.register(|_| UpdateSpans::default());
     }
-    let acme = settings.http_ingress.acme_email.clone().map(|email| {
+    let acme = settings.acme_email.clone().map(|email| {
         Arc::new(Acme {
             cluster: daemon.cluster.clone(),
-            server: settings.http_ingress.acme_server.clone(),
+            server: settings.acme_server.clone(),
             email,
-            is_http_off: settings.http_ingress.listen.is_none(),
+            is_http_off: settings.http_ingress_listen.is_none(),
             http: Arc::new(daemon.puller.registries().http.clone()),
-            dns: settings.http_ingress.acme_dns.solver(),
+            dns: settings.acme_dns.solver(),
         })
     });
     controllers.register(move |_| AcmeController::new(acme.clone()));

@@ -39,13 +39,8 @@ pub enum Target {
 
 /// The error for a string that is not a valid [`Target`]. It omits the input, which may contain a password.
 #[derive(Debug, thiserror::Error)]
-#[error("expected {}", InvalidTarget::EXPECTED)]
+#[error("expected an absolute path or postgres://USER:PASSWORD@HOST/DATABASE")]
 pub struct InvalidTarget;
-
-impl InvalidTarget {
-    /// The accepted forms.
-    pub const EXPECTED: &'static str = "an absolute path or postgres://USER:PASSWORD@HOST/DATABASE";
-}
 
 impl FromStr for Target {
     type Err = InvalidTarget;

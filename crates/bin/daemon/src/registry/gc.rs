@@ -6,8 +6,8 @@
 //! request and writes a one-line response when the collection has finished.
 
 use crate::lock::{DataLock, LockError};
-use crate::settings::flags::{self, option};
-use crate::settings::{SettingsError, age, number};
+use crate::settings::{self, SettingsError, value};
+use clap::{Args, FromArgMatches};
 use gantry_api::progress::human_size;
 use gantry_model::error::chain;
 use gantry_registry::{GcReport, Registry, RegistryConfig, Retention};
@@ -206,13 +206,9 @@ pub(super) fn record_storage(dir: &Path, bucket: Option<&Address>) -> std::io::R
 
 /// Returns the command-line definition of `gantry registry gc`.
 pub fn command() -> clap::Command {
-    clap::Command::new("gantry registry gc")
+    settings::customize(Arguments::augment_args(clap::Command::new("gantry registry gc")))
         .override_usage("gantry registry gc [OPTIONS]")
         .about("Remove unreferenced content from a registry. This command works whether or not the registry is running. A running registry also collects garbage automatically every hour")
-        .arg(option("data", "DIR", "Registry data directory. The command needs this directory even if images are stored in S3. If the registry is embedded in a daemon, specify <data-root>/registry [default: /var/lib/gantry-registry]"))
-        .arg(option("keep-untagged", "AGE", "How long to keep untagged images before removing them, such as 30d, 12h or 0s"))
-        .arg(option("keep-last", "NUMBER", "Keep this many untagged images per repository, regardless of age"))
-        .arg(option("grace", "AGE", "Do not remove content that was pushed less than AGE ago [default: 6h if the registry is running, otherwise 0s]"))
         .after_help("Without --keep-untagged and --keep-last, the registry's own settings apply. If it has none, untagged images are kept.
 
 Examples:
@@ -220,18 +216,29 @@ Examples:
   gantry registry gc --data /srv/registry --keep-untagged 30d")
 }
 
+#[derive(Args)]
+struct Arguments {
+    /// Registry data directory. The command needs this directory even if images are stored in S3. If the
+    /// registry is embedded in a daemon, specify `<data-root>/registry`
+    #[arg(long, value_name = "DIR", default_value = super::DEFAULT_DATA_DIR)]
+    data: PathBuf,
+    /// How long to keep untagged images before removing them, such as 30d, 12h or 0s
+    #[arg(long, value_name = "AGE", value_parser = value::duration)]
+    keep_untagged: Option<Duration>,
+    /// Keep this many untagged images per repository, regardless of age
+    #[arg(long, value_name = "NUMBER")]
+    keep_last: Option<usize>,
+    /// Do not remove content that was pushed less than AGE ago [default: 6h if the registry is running,
+    /// otherwise 0s]
+    #[arg(long, value_name = "AGE", value_parser = value::duration)]
+    grace: Option<Duration>,
+}
+
 fn parse(args: &[String]) -> Result<(PathBuf, GcRequest), SettingsError> {
-    let (mut data, mut order) = (PathBuf::from(super::DEFAULT_DATA_DIR), GcRequest::default());
-    for (name, value) in flags::parse(command(), args)? {
-        match name.as_str() {
-            "data" => data = value.into(),
-            "grace" => order.grace = Some(age(&name, &value)?),
-            "keep-untagged" => order.untagged.get_or_insert_default().0 = age(&name, &value)?,
-            "keep-last" => order.untagged.get_or_insert_default().1 = number(&name, &value, "a number")?,
-            _ => return Err(SettingsError::UnknownSetting(name)),
-        }
-    }
-    Ok((data, order))
+    let Arguments { data, keep_untagged: age, keep_last: count, grace } =
+        Arguments::from_arg_matches(&settings::parse(&command(), args)?)?;
+    let untagged = (age.is_some() || count.is_some()).then(|| (age.unwrap_or_default(), count.unwrap_or(0)));
+    Ok((data, GcRequest { grace, untagged }))
 }
 
 /// Runs `gantry registry gc`.
@@ -308,7 +315,7 @@ mod tests {
         let month = Duration::from_secs(30 * 24 * 3600);
         assert_eq!((data, order), ("/d".into(), GcRequest { grace: None, untagged: Some((month, 2)) }));
         let refused = parse(&args("--keep-untagged soon")).unwrap_err().to_string();
-        assert!(refused.contains("\"soon\" for --keep-untagged"), "{refused}");
+        assert!(refused.contains("'soon' for '--keep-untagged"), "{refused}");
         assert!(parse(&args("now")).is_err());
     }
 }

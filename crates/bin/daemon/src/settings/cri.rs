@@ -1,117 +1,64 @@
 //! Settings for Kubernetes' Container Runtime Interface and for CNI.
 
-use super::flags::{option, switch};
-use super::{SettingsError, flag, number};
-use clap::Arg;
+use super::value::{self, Expected, one_of};
 use gantry_cri::CgroupDriver;
 use gantry_plugin::cni::Cni;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::num::NonZeroU32;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The socket of `gantry cri` if none is set.
-const DEFAULT_SOCKET: &str = "/run/gantry-cri.sock";
-
-/// The daemon's CRI and CNI settings. `None` and empty lists select the defaults.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+/// The daemon's CRI and CNI settings.
+#[derive(Debug, Clone, clap::Args)]
 pub struct CriSettings {
-    /// Path of the CRI's socket. Without it, `gantry daemon` does not serve the CRI.
-    pub socket: Option<PathBuf>,
-    pub(crate) stream_address: Option<SocketAddr>,
-    cadvisor: Option<bool>,
-    cgroup_driver: Option<CgroupDriver>,
-    config_dir: Option<PathBuf>,
-    plugin_dirs: Vec<PathBuf>,
-    timeout: Option<Duration>,
-}
-
-pub(super) fn flags() -> Vec<Arg> {
-    vec![
-        option(
-            "cri-socket",
-            "PATH",
-            "Serve Kubernetes' Container Runtime Interface on this socket [default for `gantry cri`: /run/gantry-cri.sock]",
-        ),
-        option(
-            "cri-stream-address",
-            "IP:PORT",
-            "Loopback address on which the kubelet gets exec, attach and port-forward streams [default: 127.0.0.1:0]",
-        ),
-        switch(
-            "cri-cadvisor",
-            "Give the kubelet's cAdvisor the names of containers, at /var/run/crio/crio.sock if that is free [default: true]",
-        ),
-        option(
-            "cri-cgroup-driver",
-            "DRIVER",
-            "Cgroup driver for the kubelet: cgroupfs or systemd [default: systemd if that is the init process]",
-        ),
-        option("cni-conf-dir", "DIR", "Directory with CNI network configurations [default: /etc/cni/net.d]"),
-        option(
-            "cni-bin-dir",
-            "DIR",
-            "Directory with CNI plugins, repeatable [default: /opt/cni/bin, /usr/lib/cni]",
-        )
-        .id("cni-bin-dirs"),
-        option("cni-timeout", "SECONDS", "Timeout in seconds for each call of a CNI plugin [default: 120]"),
-    ]
+    /// Serve Kubernetes' Container Runtime Interface on this socket [default for `gantry cri`:
+    /// /run/gantry-cri.sock]
+    #[arg(long, value_name = "PATH", help_heading = "Kubernetes and CNI (docs/guides/kubernetes.md)")]
+    pub cri_socket: Option<String>,
+    /// Loopback address on which the kubelet gets exec, attach and port-forward streams
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:0", value_parser = loopback)]
+    pub cri_stream_address: SocketAddr,
+    /// Give the kubelet's cAdvisor the names of containers, at /var/run/crio/crio.sock if that is free
+    #[arg(long, default_value = "true")]
+    cri_cadvisor: bool,
+    /// Cgroup driver for the kubelet [default: systemd if that is the init process]
+    #[arg(long, value_name = "DRIVER")]
+    #[arg(value_parser = one_of([("cgroupfs", CgroupDriver::Cgroupfs), ("systemd", CgroupDriver::Systemd)]))]
+    cri_cgroup_driver: Option<CgroupDriver>,
+    /// Directory with CNI network configurations
+    #[arg(long, value_name = "DIR", default_value_os_t = Cni::default().config_dir)]
+    cni_conf_dir: PathBuf,
+    /// Directory with CNI plugins
+    #[arg(long = "cni-bin-dir", value_name = "DIR", default_values_os_t = Cni::default().plugin_dirs)]
+    cni_bin_dirs: Vec<PathBuf>,
+    /// Timeout in seconds for each call of a CNI plugin
+    #[arg(long, value_name = "SECONDS", default_value = "120", value_parser = value::seconds)]
+    cni_timeout: Duration,
 }
 
 impl CriSettings {
-    /// Applies one setting. Returns `false` if `name` is not a CRI or CNI setting.
-    pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
-        match name {
-            "cri-socket" => self.socket = Some(value.strip_prefix("unix://").unwrap_or(value).into()),
-            "cri-stream-address" => {
-                // The streams are not encrypted, and the kubelet is their only client.
-                let address = value.parse().ok().filter(|address: &SocketAddr| address.ip().is_loopback());
-                self.stream_address =
-                    Some(address.ok_or_else(|| super::bad(name, value, "a loopback address and a port"))?);
-            }
-            "cri-cadvisor" => self.cadvisor = Some(flag(name, value)?),
-            "cri-cgroup-driver" => {
-                self.cgroup_driver = Some(match value {
-                    "cgroupfs" => CgroupDriver::Cgroupfs,
-                    "systemd" => CgroupDriver::Systemd,
-                    _ => return Err(super::bad(name, value, "cgroupfs or systemd")),
-                });
-            }
-            "cni-conf-dir" => self.config_dir = Some(value.into()),
-            "cni-bin-dirs" => self.plugin_dirs.push(value.into()),
-            "cni-timeout" => {
-                let seconds: NonZeroU32 = number(name, value, "a positive whole number of seconds")?;
-                self.timeout = Some(Duration::from_secs(seconds.get().into()));
-            }
-            _ => return Ok(false),
-        }
-        Ok(true)
-    }
-
     /// Returns where CNI networks and plugins are found.
     pub fn cni(&self) -> Cni {
-        let default = Cni::default();
-        Cni {
-            config_dir: self.config_dir.clone().unwrap_or(default.config_dir),
-            plugin_dirs: if self.plugin_dirs.is_empty() {
-                default.plugin_dirs
-            } else {
-                self.plugin_dirs.clone()
-            },
-            timeout: self.timeout.unwrap_or(default.timeout),
-        }
+        let (config_dir, plugin_dirs) = (self.cni_conf_dir.clone(), self.cni_bin_dirs.clone());
+        Cni { config_dir, plugin_dirs, timeout: self.cni_timeout }
     }
 
     /// Returns the configuration of the CRI.
     pub fn config(&self) -> gantry_cri::Config {
+        let socket = self.cri_socket.as_deref().unwrap_or("/run/gantry-cri.sock");
         gantry_cri::Config {
-            socket: self.socket.clone().unwrap_or_else(|| DEFAULT_SOCKET.into()),
-            stream_address: self.stream_address.unwrap_or((Ipv4Addr::LOCALHOST, 0).into()),
-            cadvisor: self.cadvisor.unwrap_or(true),
-            cgroup_driver: self.cgroup_driver.unwrap_or_else(default_cgroup_driver),
+            socket: socket.strip_prefix("unix://").unwrap_or(socket).into(),
+            stream_address: self.cri_stream_address,
+            cadvisor: self.cri_cadvisor,
+            cgroup_driver: self.cri_cgroup_driver.unwrap_or_else(default_cgroup_driver),
             cni: self.cni(),
         }
     }
+}
+
+/// The streams are not encrypted, and the kubelet is their only client.
+fn loopback(value: &str) -> Result<SocketAddr, Expected> {
+    let address = value.parse().ok().filter(|address: &SocketAddr| address.ip().is_loopback());
+    address.ok_or(Expected("a loopback address and a port"))
 }
 
 /// Selects systemd if it has booted the host (sd_booted(3)) and shares this process's PID namespace, without

@@ -2,8 +2,7 @@
 //! unchanged. Values that match Gantry's behavior are accepted silently. Other values produce a warning that
 //! explains the difference.
 
-use super::flags::{option, switch};
-use clap::Arg;
+use clap::{Arg, ArgAction, ArgMatches};
 
 /// Describes a setting that only dockerd implements. The fields are:
 ///
@@ -82,54 +81,46 @@ const ROWS: &[Row] = &[
     ("features", &["containerd-snapshotter=true"], "this feature is not supported"),
 ];
 
-/// Checks the value of a setting that only dockerd implements. Returns:
-///
-/// - `None` if `name` is not a dockerd-only setting.
-/// - `Some(None)` if the value needs no warning.
-/// - `Some(Some(warning))` if Gantry does not behave as the value requests.
-pub(super) fn otherwise(name: &str, value: &str) -> Option<Option<String>> {
-    let (_, fine, instead) = ROWS.iter().find(|(key, ..)| *key == name)?;
-    let asks_for_nothing = value.is_empty() || (name == "features" && value.ends_with("=false"));
-    let served = asks_for_nothing || fine.iter().any(|known| *known == "*" || *known == value);
-    Some((!served).then(|| format!("{name}={value} has no effect: {instead}")))
+/// Returns a warning if Gantry does not behave as the value of a dockerd setting requests.
+pub(super) fn warning(key: &str, value: &str) -> Option<String> {
+    let (_, accepted, reason) = ROWS.iter().find(|row| row.0 == key)?;
+    let is_accepted = value.is_empty() || accepted.iter().any(|known| *known == "*" || *known == value);
+    (!is_accepted).then(|| format!("{key}={value} has no effect: {reason}"))
 }
 
 /// Returns dockerd's flags for these settings, hidden from the help.
 pub(super) fn flags() -> impl Iterator<Item = Arg> {
-    let flag = |key: &'static str| match key {
-        // Gantry defines `bridge` and `features` itself, and `builder` exists only in daemon.json.
-        "bridge" | "features" | "builder" => None,
-        "allow-direct-routing"
-        | "cri-containerd"
-        | "experimental"
-        | "ip-forward"
-        | "ip-forward-no-drop"
-        | "ip6tables"
-        | "iptables"
-        | "live-restore"
-        | "raw-logs"
-        | "rootless"
-        | "userland-proxy" => Some(switch(key, "")),
-        "restart" => Some(switch(key, "").short('r')),
-        "storage-driver" => Some(option(key, "VALUE", "").short('s')),
-        "containerd-plugin-namespace" => Some(option("containerd-plugins-namespace", "VALUE", "").id(key)),
-        "exec-opts" | "storage-opts" => Some(option(key.trim_end_matches('s'), "VALUE", "").id(key)),
-        _ => Some(option(key, "VALUE", "")),
-    };
-    ROWS.iter().filter_map(move |(key, ..)| Some(flag(key)?.hide(true)))
+    keys().map(|key| {
+        let arg = Arg::new(key).long(key).hide(true).action(ArgAction::Append);
+        match key {
+            "allow-direct-routing"
+            | "cri-containerd"
+            | "experimental"
+            | "ip-forward"
+            | "ip-forward-no-drop"
+            | "ip6tables"
+            | "iptables"
+            | "live-restore"
+            | "raw-logs"
+            | "rootless"
+            | "userland-proxy" => arg.value_parser(clap::value_parser!(bool)),
+            "restart" => arg.short('r').value_parser(clap::value_parser!(bool)),
+            "storage-driver" => arg.short('s'),
+            "containerd-plugin-namespace" => arg.long("containerd-plugins-namespace"),
+            "exec-opts" | "storage-opts" => arg.long(key.trim_end_matches('s')),
+            _ => arg,
+        }
+    })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Returns the keys and values of the [`flags`] that were given.
+pub(super) fn values(matches: &ArgMatches) -> Vec<(&'static str, String)> {
+    let values =
+        |key| matches.get_raw(key).into_iter().flatten().map(move |it| (key, it.display().to_string()));
+    keys().flat_map(values).collect()
+}
 
-    #[test]
-    fn who_asks_for_what_happens_anyway_hears_nothing() {
-        assert_eq!(otherwise("exec-opts", "native.cgroupdriver=cgroupfs"), Some(None));
-        assert_eq!(otherwise("features", "windows-dns-proxy=false"), Some(None));
-        assert_eq!(otherwise("userland-proxy", "false"), Some(None));
-        assert_eq!(otherwise("data-root", "/x"), None);
-        let told = otherwise("default-gateway", "10.0.0.1").unwrap().unwrap();
-        assert_eq!(told, format!("default-gateway=10.0.0.1 has no effect: {THROUGH_BRIDGE}"));
-    }
+/// Gantry has `bridge` and `features` too, with fewer values.
+fn keys() -> impl Iterator<Item = &'static str> {
+    ROWS.iter().map(|row| row.0).filter(|key| !["bridge", "features"].contains(key))
 }

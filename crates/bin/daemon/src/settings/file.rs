@@ -1,126 +1,111 @@
 //! Parser for `daemon.json`. The file accepts the same settings as the command line and uses Docker's key
 //! names.
 
-use super::{Pair, SettingsError};
-use serde_json::Value;
+use super::{FLAG_ONLY, SettingsError, key, parse};
+use clap::{Arg, Command};
+use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 
 /// The optional configuration file that the packaged systemd units refer to.
 const SYSTEM_CONFIG_PATH: &str = "/etc/gantry/daemon.json";
 
 /// Returns the path of the current user's default configuration file. The file does not have to exist.
-pub(super) fn usual() -> PathBuf {
-    if rustix::process::geteuid().is_root() {
-        return SYSTEM_CONFIG_PATH.into();
-    }
-    let home = || std::env::home_dir().unwrap_or_default().join(".config");
-    super::isolation::dir("XDG_CONFIG_HOME").unwrap_or_else(home).join("gantry/daemon.json")
+pub(super) fn default_path() -> PathBuf {
+    super::resolve::base_dir("/etc", "XDG_CONFIG_HOME", ".config").join("gantry/daemon.json")
 }
 
-/// Alternative `daemon.json` keys and the settings that they map to.
-const RENAMED: [(&str, &str); 1] = [("host-gateway-ip", "host-gateway-ips")];
-
-/// Reads the file as key-value pairs, flattening arrays and objects. Adds a warning for each value that has
-/// no effect.
-pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>, SettingsError> {
+/// Returns the flags that the file stands for. Adds a warning for each value that has no effect.
+pub(super) fn read(
+    path: &Path,
+    command: &Command,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<String>, SettingsError> {
+    let is_optional = path == default_path() || path == Path::new(SYSTEM_CONFIG_PATH);
     let text = match std::fs::read(path) {
-        Err(error)
-            if error.kind() == std::io::ErrorKind::NotFound
-                && [&*usual(), Path::new(SYSTEM_CONFIG_PATH)].contains(&path) =>
-        {
-            return Ok(Vec::new());
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && is_optional => return Ok(Vec::new()),
+        read => {
+            read.map_err(|error| SettingsError::ReadFile("configuration file", path.to_owned(), error))?
         }
-        read => read.map_err(|source| SettingsError::ReadFile {
-            what: "configuration file",
-            path: path.to_owned(),
-            source,
-        })?,
     };
-    let parsed: serde_json::Map<String, Value> = serde_json::from_slice(&text)
-        .map_err(|source| SettingsError::ParseFile { path: path.to_owned(), source })?;
-    let mut pairs = Vec::new();
-    for (key, value) in &parsed {
-        let key = key.as_str();
-        let name = RENAMED.iter().find(|(other, _)| *other == key).map_or(key, |(_, own)| own);
-        if !super::flags::known(name) {
-            return Err(SettingsError::UnknownKey { path: path.to_owned(), key: key.to_owned() });
-        }
-        flatten(name, value, &mut pairs, warnings);
+    let mut settings: Map<String, Value> =
+        serde_json::from_slice(&text).map_err(|error| SettingsError::ParseFile(path.to_owned(), error))?;
+    if let Some(Value::Object(proxies)) = settings.get("proxies").cloned() {
+        settings.extend(proxies);
     }
-    Ok(pairs)
+    let mut all = Vec::new();
+    for (name, value) in
+        settings.iter().filter(|(it, _)| *it != "proxies" && !FLAG_ONLY.contains(&it.as_str()))
+    {
+        // dockerd still accepts the singular of this key.
+        let wanted = if name == "host-gateway-ip" { "host-gateway-ips" } else { name };
+        let has_key =
+            |arg: &&Arg| key(arg) == wanted || arg.get_all_aliases().is_some_and(|it| it.contains(&wanted));
+        let long =
+            command.get_arguments().find(has_key).and_then(Arg::get_long).filter(|it| *it != "version");
+        let long = long.ok_or_else(|| SettingsError::UnknownKey(path.to_owned(), name.clone()))?;
+        let flags =
+            Vec::from_iter(values(name, value, warnings).iter().map(|value| format!("--{long}={value}")));
+        if let Err(error) = parse(command, &flags) {
+            let message = error.to_string();
+            let reason = message.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
+            return Err(SettingsError::InvalidKey(path.to_owned(), name.clone(), reason.to_owned()));
+        }
+        all.extend(flags);
+    }
+    Ok(all)
 }
 
-fn flatten(key: &str, value: &Value, pairs: &mut Vec<Pair>, warnings: &mut Vec<String>) {
+/// Converts a key's value to the values of its flag.
+fn values(key: &str, value: &Value, warnings: &mut Vec<String>) -> Vec<String> {
     match (key, value) {
-        (_, Value::Null) => {}
-        // Some tools write zero values for unset keys. Treat them as missing, as Go does.
-        (_, Value::String(text)) if text.is_empty() => {}
-        ("mtu", Value::Number(number)) if number.as_i64() == Some(0) => {}
         // An empty list means no directories rather than the defaults.
-        ("cdi-spec-dirs", value) if is_empty(value) => pairs.push((key.to_owned(), String::new())),
-        ("builder", value) => pairs.push((key.to_owned(), value.to_string())),
-        ("default-network-opts", Value::Object(drivers)) => {
-            for (driver, options) in drivers {
-                let options = options.as_object().into_iter().flatten();
-                pairs.extend(
-                    options.map(|(option, value)| {
-                        (key.to_owned(), format!("{driver}={option}={}", scalar(value)))
-                    }),
-                );
-            }
+        ("cdi-spec-dirs", Value::Array(dirs)) if dirs.is_empty() => vec![String::new()],
+        // Some tools write zero values for unset keys. Treat them as missing, as Go does.
+        (_, value) if is_empty(value) || key == "mtu" && value == 0 => Vec::new(),
+        ("builder", value) => vec![value.to_string()],
+        ("default-address-pools", Value::Array(pools)) => pools
+            .iter()
+            .map(|it| format!("base={},size={}", scalar(&it["base"]), scalar(&it["size"])))
+            .collect(),
+        ("default-ulimits", Value::Object(limits)) => limits
+            .iter()
+            .map(|(name, it)| format!("{name}={}:{}", scalar(&it["Soft"]), scalar(&it["Hard"])))
+            .collect(),
+        ("runtimes", Value::Object(all)) => {
+            all.iter().filter_map(|(name, it)| runtime(name, it, warnings)).collect()
         }
-        ("default-address-pools", Value::Array(pools)) => {
-            for pool in pools {
-                let text = format!("base={},size={}", scalar(&pool["base"]), scalar(&pool["size"]));
-                pairs.push((key.to_owned(), text));
-            }
-        }
-        ("gc" | "credential-helpers", Value::Object(settings)) => {
-            for (name, value) in settings.iter().filter(|(_, value)| !value.is_null()) {
-                let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-                pairs
-                    .extend(values.iter().map(|value| (key.to_owned(), format!("{name}={}", scalar(value)))));
-            }
-        }
-        ("proxies", Value::Object(proxies)) => {
-            pairs.extend(proxies.iter().map(|(name, value)| (name.clone(), scalar(value))));
-        }
-        ("runtimes", Value::Object(runtimes)) => {
-            for (name, runtime) in runtimes {
-                let given = |field: &str| runtime.get(field).filter(|value| !is_empty(value));
-                match given("path") {
-                    Some(path) => pairs.push((key.to_owned(), format!("{name}={}", scalar(path)))),
-                    None => warnings.push(format!(
-                        "runtime {name} cannot be used because the runtime has no `path` field. The given \
-                         configuration ({}) requires containerd",
-                        runtime
-                    )),
-                }
-                let unused = ["runtimeArgs", "options"]
-                    .into_iter()
-                    .filter(|field| given("path").and(given(field)).is_some());
-                warnings.extend(unused.map(|field| {
-                    format!(
-                        "{field} of runtime {name} has no effect because Gantry chooses the arguments that \
-                         it passes to the runtime"
-                    )
-                }));
-            }
-        }
-        ("default-ulimits", Value::Object(limits)) => {
-            for (name, limit) in limits {
-                let text = format!("{name}={}:{}", scalar(&limit["Soft"]), scalar(&limit["Hard"]));
-                pairs.push((key.to_owned(), text));
-            }
-        }
-        (_, Value::Array(values)) => pairs.extend(values.iter().map(|value| (key.to_owned(), scalar(value)))),
-        (_, Value::Object(map)) => {
-            pairs.extend(
-                map.iter().map(|(name, value)| (key.to_owned(), format!("{name}={}", scalar(value)))),
-            );
-        }
-        (_, value) => pairs.push((key.to_owned(), scalar(value))),
+        _ => flatten(value),
     }
+}
+
+/// Converts arrays to repeated values, and objects to `KEY=VALUE`.
+fn flatten(value: &Value) -> Vec<String> {
+    match value {
+        Value::Null => Vec::new(),
+        Value::Array(values) => values.iter().flat_map(flatten).collect(),
+        Value::Object(map) => map
+            .iter()
+            .flat_map(|(key, it)| flatten(it).into_iter().map(move |it| format!("{key}={it}")))
+            .collect(),
+        _ => vec![scalar(value)],
+    }
+}
+
+fn runtime(name: &str, runtime: &Value, warnings: &mut Vec<String>) -> Option<String> {
+    if is_empty(&runtime["path"]) {
+        warnings.push(format!(
+            "runtime {name} cannot be used because the runtime has no `path` field. The given configuration \
+             ({runtime}) requires containerd"
+        ));
+        return None;
+    }
+    for field in ["runtimeArgs", "options"].into_iter().filter(|field| !is_empty(&runtime[field])) {
+        warnings.push(format!(
+            "{field} of runtime {name} has no effect because Gantry chooses the arguments that it passes to \
+             the runtime"
+        ));
+    }
+    Some(format!("{name}={}", scalar(&runtime["path"])))
 }
 
 fn is_empty(value: &Value) -> bool {
@@ -134,8 +119,5 @@ fn is_empty(value: &Value) -> bool {
 }
 
 fn scalar(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

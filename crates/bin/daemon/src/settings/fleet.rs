@@ -1,10 +1,9 @@
 //! Settings for self-forming clusters, node pools, and cluster-wide upgrades and reboots.
 
-use super::flags::{option, switch};
-use super::{SettingsError, bad, flag};
-use clap::Arg;
-use gantry_executor::host_actions::HostCommands;
-use gantry_model::duration;
+use super::SettingsError;
+use super::error::require;
+use super::value::{self, Expected, one_of};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,112 +11,50 @@ use std::time::Duration;
 const MIN_SECRET_LEN: usize = 32;
 
 /// The settings with which nodes manage their own cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct FleetSettings {
-    /// The file with the secret of a self-forming cluster.
-    pub secret_file: Option<PathBuf>,
-    /// The addresses or DNS names of the machines that form the cluster.
-    pub peers: Vec<String>,
-    /// The number of managers with which the cluster forms.
-    pub managers: Option<usize>,
-    /// How long a manager may be down before an eligible worker replaces it.
-    pub manager_replacement_delay: Duration,
-    /// The directory with the operator's node pool providers.
-    pub provider_dir: PathBuf,
-    /// The commands for `gantry cluster upgrade` and `gantry cluster reboot`.
-    pub commands: HostCommands,
+    /// Form or join a cluster with the machines that have this secret
+    #[arg(long, value_name = "PATH", help_heading = "Fleet (docs/guides/self-forming-clusters.md)")]
+    cluster_secret_file: Option<PathBuf>,
+    /// IP address or DNS name of machines that form the cluster
+    #[arg(long = "cluster-peer", value_name = "HOST", value_parser = peer)]
+    pub cluster_peers: Vec<String>,
+    /// Number of managers with which the cluster forms
+    #[arg(long, value_name = "NUMBER", value_parser = one_of([("1", 1_usize), ("3", 3), ("5", 5), ("7", 7)]))]
+    pub cluster_managers: Option<usize>,
+    /// Allow containers to reach the cloud's metadata service, which serves the user data [default: true, or
+    /// false with --cluster-secret-file]
+    #[arg(long)]
     allow_cloud_metadata: Option<bool>,
+    /// How long a manager may be down before a worker with the label gantry.manager-eligible replaces it
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = delay)]
+    pub manager_replacement_delay: Duration,
+    /// Directory with node pool providers (docs/guides/node-pools.md)
+    #[arg(long, value_name = "DIR", default_value = "/etc/gantry/providers")]
+    pub provider_dir: PathBuf,
+    /// Shell command with which `gantry cluster upgrade` installs $GANTRY_PACKAGE and restarts the daemon
+    /// [default: apt-get or tar]
+    #[arg(long, value_name = "COMMAND")]
+    pub upgrade_command: Option<String>,
+    /// Shell command for `gantry cluster reboot` [default: systemctl reboot]
+    #[arg(long, value_name = "COMMAND")]
+    pub reboot_command: Option<String>,
 }
 
-impl Default for FleetSettings {
-    fn default() -> Self {
-        Self {
-            secret_file: None,
-            peers: Vec::new(),
-            managers: None,
-            manager_replacement_delay: Duration::from_mins(5),
-            provider_dir: "/etc/gantry/providers".into(),
-            commands: HostCommands::default(),
-            allow_cloud_metadata: None,
-        }
-    }
+fn peer(value: &str) -> Result<String, Expected> {
+    let is_valid = !value.contains(':') || value.parse::<IpAddr>().is_ok();
+    value::checked(value, is_valid, "an IP address or a DNS name, without a port")
 }
 
-pub(super) fn flags() -> Vec<Arg> {
-    vec![
-        option(
-            "cluster-secret-file",
-            "PATH",
-            "Form or join a cluster with the machines that have this secret",
-        ),
-        option(
-            "cluster-peer",
-            "HOST",
-            "IP address or DNS name of machines that form the cluster, repeatable",
-        )
-        .id("cluster-peers"),
-        option("cluster-managers", "NUMBER", "Number of managers with which the cluster forms: 1, 3, 5 or 7"),
-        switch(
-            "allow-cloud-metadata",
-            "Allow containers to reach the cloud's metadata service, which serves the user data [default: \
-             true, or false with --cluster-secret-file]",
-        ),
-        option(
-            "manager-replacement-delay",
-            "DURATION",
-            "How long a manager may be down before a worker with the label gantry.manager-eligible replaces \
-             it [default: 5m]",
-        ),
-        option(
-            "provider-dir",
-            "DIR",
-            "Directory with node pool providers (docs/guides/node-pools.md) [default: /etc/gantry/providers]",
-        ),
-        option(
-            "upgrade-command",
-            "COMMAND",
-            "Shell command with which `gantry cluster upgrade` installs $GANTRY_PACKAGE and restarts the \
-             daemon [default: apt-get or tar]",
-        ),
-        option(
-            "reboot-command",
-            "COMMAND",
-            "Shell command for `gantry cluster reboot` [default: systemctl reboot]",
-        ),
-    ]
+fn delay(value: &str) -> Result<Duration, Expected> {
+    let delay = value::duration(value).ok().filter(|delay| *delay <= Duration::from_hours(24 * 366));
+    delay.ok_or(Expected("a duration of at most a year, such as 5m"))
 }
 
 impl FleetSettings {
-    /// Applies one setting. Returns `false` if `name` is not one of these settings.
-    pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
-        let expected = |what| bad(name, value, what);
-        match name {
-            "cluster-secret-file" => self.secret_file = Some(value.into()),
-            "cluster-peers" if value.contains(':') && value.parse::<std::net::IpAddr>().is_err() => {
-                return Err(expected("an IP address or a DNS name, without a port"));
-            }
-            "cluster-peers" => self.peers.push(value.to_owned()),
-            "cluster-managers" => {
-                let count = value.parse().ok().filter(|count| [1, 3, 5, 7].contains(count));
-                self.managers = Some(count.ok_or_else(|| expected("1, 3, 5 or 7"))?);
-            }
-            "allow-cloud-metadata" => self.allow_cloud_metadata = Some(flag(name, value)?),
-            "manager-replacement-delay" => {
-                let delay =
-                    duration::parse(value).ok().filter(|delay| *delay <= Duration::from_hours(24 * 366));
-                self.manager_replacement_delay = delay.ok_or_else(|| expected("a duration such as 5m"))?;
-            }
-            "provider-dir" => self.provider_dir = value.into(),
-            "upgrade-command" => self.commands.upgrade = Some(value.to_owned()),
-            "reboot-command" => self.commands.reboot = Some(value.to_owned()),
-            _ => return Ok(false),
-        }
-        Ok(true)
-    }
-
     /// Returns whether containers may reach the cloud's metadata service.
     pub fn allows_cloud_metadata(&self) -> bool {
-        self.allow_cloud_metadata.unwrap_or(self.secret_file.is_none())
+        self.allow_cloud_metadata.unwrap_or(self.cluster_secret_file.is_none())
     }
 
     /// Reads the secret of a self-forming cluster. Returns `None` if none is configured.
@@ -126,35 +63,29 @@ impl FleetSettings {
     ///
     /// Fails if the file cannot be read, the secret is too short, or the other settings are missing.
     pub fn secret(&self) -> Result<Option<String>, SettingsError> {
-        let path = match (&self.secret_file, &self.peers[..], self.managers) {
+        let path = match (&self.cluster_secret_file, &self.cluster_peers[..], self.cluster_managers) {
             (None, [], None) => return Ok(None),
             (Some(path), [_, ..], Some(_)) => path,
             _ => {
-                return Err(SettingsError::Fleet(
-                    "set cluster-secret-file, cluster-peers and cluster-managers together",
-                ));
+                let message = "set cluster-secret-file, cluster-peers and cluster-managers together";
+                return Err(SettingsError::Conflict(message));
             }
         };
-        if self.has_fixed_peers() && self.managers > Some(self.peers.len()) {
-            return Err(SettingsError::Fleet(
-                "cluster-peers must have at least as many addresses as cluster-managers",
-            ));
-        }
-        let secret = std::fs::read_to_string(path).map_err(|source| SettingsError::ReadFile {
-            what: "cluster secret",
-            path: path.clone(),
-            source,
-        })?;
-        if secret.trim().len() < MIN_SECRET_LEN {
-            return Err(SettingsError::Fleet(
-                "the cluster secret must have at least 32 characters. Generate one with `openssl rand -hex 32`",
-            ));
-        }
+        require(
+            !self.has_fixed_peers() || self.cluster_managers <= Some(self.cluster_peers.len()),
+            "cluster-peers must have at least as many addresses as cluster-managers",
+        )?;
+        let secret = std::fs::read_to_string(path)
+            .map_err(|error| SettingsError::ReadFile("cluster secret", path.clone(), error))?;
+        require(
+            secret.trim().len() >= MIN_SECRET_LEN,
+            "the cluster secret must have at least 32 characters. Generate one with `openssl rand -hex 32`",
+        )?;
         Ok(Some(secret.trim().to_owned()))
     }
 
     /// Returns whether all machines have the same list of peers, because it has no DNS names.
     pub fn has_fixed_peers(&self) -> bool {
-        self.peers.iter().all(|peer| peer.parse::<std::net::IpAddr>().is_ok())
+        self.cluster_peers.iter().all(|peer| peer.parse::<IpAddr>().is_ok())
     }
 }

@@ -1,59 +1,57 @@
 //! Garbage collection settings: `"gc": {"high": 85}` in `daemon.json`, or `--gc high=85`.
 
-use super::{SettingsError, age, bad, bytes, flag, pair};
+use super::SettingsError;
+use super::error::require;
+use super::value::{Expected, boolean, bytes, duration, in_option};
 use gantry_gc::{ExtraTarget, GcSettings};
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-const KEYS: &str = "enabled, high, low, warn, interval, min-age, scratch-min-age, image-age, container-age, \
-                    volume-age, build-cache-age, build-cache-size, keep-labels or also";
+const KEYS: &str = "the key enabled, high, low, warn, interval, min-age, scratch-min-age, image-age, \
+                    container-age, volume-age, build-cache-age, build-cache-size, keep-labels or also";
 
-/// Applies one setting. Returns `false` if `name` is not a garbage collection setting.
-pub(super) fn apply(gc: &mut GcSettings, name: &str, value: &str) -> Result<bool, SettingsError> {
-    match name {
-        "gc" => pair(name, value, "key=value").and_then(|(key, value)| set(gc, key, value)).map(|()| true),
-        "builder" => Ok(take_dockers(gc, value)),
-        _ => Ok(false),
-    }
+/// Applies the options in order.
+pub(super) fn apply(gc: &mut GcSettings, options: &[(String, String)]) -> Result<(), SettingsError> {
+    options.iter().try_for_each(|(key, value)| set(gc, key, value).map_err(in_option("gc", key, value)))?;
+    require(gc.low <= gc.high, "the gc threshold `low` must be no greater than the threshold `high`")
 }
 
-fn set(gc: &mut GcSettings, key: &str, value: &str) -> Result<(), SettingsError> {
-    let name = &format!("gc {key}");
+fn set(gc: &mut GcSettings, key: &str, value: &str) -> Result<(), Expected> {
     let mark = || {
         let percent = value.trim_end_matches('%').parse().ok().filter(|percent| *percent <= 100);
-        percent.ok_or_else(|| bad(name, value, "a disk usage percentage from 0 to 100"))
+        percent.ok_or(Expected("a disk usage percentage from 0 to 100"))
     };
     // As in the kubelet, an age of zero disables the rule.
     let limit = || match value {
         "never" => Ok(None),
-        _ => age(name, value).map(|age| Some(age).filter(|age| !age.is_zero())),
+        _ => duration(value).map(|age| Some(age).filter(|age| !age.is_zero())),
     };
     match (key, value) {
-        ("enabled", _) => gc.is_enabled = flag(name, value)?,
+        ("enabled", _) => gc.is_enabled = boolean(value)?,
         ("high", _) => gc.high = mark()?,
         ("low", _) => gc.low = mark()?,
         ("warn", _) => gc.warn = mark()?,
-        ("interval", _) => gc.interval = age(name, value)?.clamp(Duration::from_millis(100), 365 * DAY),
-        ("min-age", _) => gc.min_age = age(name, value)?,
-        ("scratch-min-age", _) => gc.scratch_min_age = age(name, value)?,
+        ("interval", _) => gc.interval = duration(value)?.clamp(Duration::from_millis(100), 365 * DAY),
+        ("min-age", _) => gc.min_age = duration(value)?,
+        ("scratch-min-age", _) => gc.scratch_min_age = duration(value)?,
         ("image-age", _) => gc.image_age = limit()?,
         ("container-age", _) => gc.container_age = limit()?,
         ("volume-age", _) => gc.volume_age = limit()?,
         ("build-cache-age", _) => gc.build_cache_age = limit()?,
-        ("build-cache-size", _) => gc.build_cache_size = Some(bytes(name, value)?),
+        ("build-cache-size", _) => gc.build_cache_size = Some(bytes(value)?),
         ("keep-labels", _) => gc.keep_labels.push(value.to_owned()),
         ("also", "containers") => gc.also.push(ExtraTarget::Containers),
         ("also", "images") => gc.also.push(ExtraTarget::Images),
         ("also", "volumes") => gc.also.push(ExtraTarget::Volumes),
-        ("also", _) => return Err(bad(name, value, "containers, images or volumes")),
-        _ => return Err(bad("gc", key, KEYS)),
+        ("also", _) => return Err(Expected("containers, images or volumes")),
+        _ => return Err(Expected(KEYS)),
     }
     Ok(())
 }
 
 /// Reads the build cache size from dockerd's `builder` setting. Returns `false` if the setting contains no
 /// size.
-fn take_dockers(gc: &mut GcSettings, builder: &str) -> bool {
+pub(super) fn apply_builder(gc: &mut GcSettings, builder: &str) -> bool {
     let builder: serde_json::Value = serde_json::from_str(builder).unwrap_or_default();
     let keys = ["defaultMaxUsedSpace", "defaultKeepStorage", "defaultReservedSpace"];
     let size = keys.iter().find_map(|key| gantry_model::size::parse(builder["gc"][key].as_str()?).ok());
@@ -61,24 +59,16 @@ fn take_dockers(gc: &mut GcSettings, builder: &str) -> bool {
     size.is_some()
 }
 
-/// Checks that the low threshold does not exceed the high threshold.
-pub(super) fn check(gc: &GcSettings) -> Result<(), SettingsError> {
-    match gc.low <= gc.high {
-        true => Ok(()),
-        false => Err(bad("gc low", &gc.low.to_string(), "a threshold no greater than the `high` threshold")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::{Invocation, read};
+    use crate::settings::read;
 
     fn from_file(text: &str) -> Result<GcSettings, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
-        match read(&[format!("--config-file={}", file.path().display()), "--gc=warn=50%".to_owned()]) {
-            Ok(Invocation::Run(settings)) => Ok(settings.gc),
+        match read(&[format!("--config-file={}", file.path().display()), "--gc=warn=50%".to_owned()], false) {
+            Ok(settings) => Ok(settings.gc_policy),
             other => Err(format!("{other:?}")),
         }
     }

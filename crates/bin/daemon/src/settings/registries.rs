@@ -1,28 +1,42 @@
 //! Registry client settings: insecure registries, certificates, mirrors, proxies and the signature policy.
 
-use super::{SettingsError, bad};
+use super::SettingsError;
+use super::value::{self, Expected};
 use gantry_http_client::{Config, InsecureHosts, Proxies};
 use gantry_images::signature::Policy;
 use gantry_images::{Mirror, Registries};
 use gantry_model::reference::registry_at;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Settings for connecting to remote registries.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub struct RegistryAccess {
-    /// Hosts or CIDR ranges of registries that may use plain HTTP or unverified certificates.
-    pub insecure: Vec<String>,
-    /// Directories of per-registry certificates. If empty, the defaults are used.
-    pub certificates: Vec<PathBuf>,
-    /// Mirrors of Docker Hub.
-    pub mirrors: Vec<Mirror>,
-    /// Executables of credential helpers by registry host.
-    credential_helpers: BTreeMap<String, PathBuf>,
-    /// Path of the policy that specifies the required image signatures.
+    /// Allow connections to this registry over plain HTTP or without certificate verification
+    #[arg(long = "insecure-registry", value_name = "HOST|CIDR", help_heading = "Registries")]
+    pub insecure_registries: Vec<String>,
+    /// URL of a Docker Hub mirror
+    #[arg(long = "registry-mirror", value_name = "URL", value_parser = mirror)]
+    pub registry_mirrors: Vec<Mirror>,
+    /// Get the credentials for tasks' pulls from a registry from the program docker-credential-NAME
+    #[arg(long = "credential-helper", value_name = "HOST=NAME", value_parser = credential_helper)]
+    credential_helpers: Vec<(String, PathBuf)>,
+    /// Path to the image signature policy, reloaded on every pull (docs/guides/image-signatures.md)
+    #[arg(long, value_name = "FILE")]
     pub signature_policy: Option<PathBuf>,
-    /// Proxies from flags or daemon.json.
-    proxies: [Option<Secret>; 3],
+    /// Directory of registry certificates, with one subdirectory named `HOST[:PORT]` per registry. A
+    /// subdirectory holds CA certificates (*.crt) and client certificates (NAME.cert, NAME.key) [default:
+    /// /etc/gantry/certs.d, /etc/docker/certs.d]
+    #[arg(long, value_name = "DIR")]
+    pub certs_dir: Vec<PathBuf>,
+    /// Proxy URL for outgoing HTTP traffic (overrides HTTP_PROXY)
+    #[arg(long, value_name = "URL", value_parser = secret)]
+    http_proxy: Option<Secret>,
+    /// Proxy URL for outgoing HTTPS traffic (overrides HTTPS_PROXY)
+    #[arg(long, value_name = "URL", value_parser = secret)]
+    https_proxy: Option<Secret>,
+    /// Comma-separated list of hosts or IP addresses for which the proxy is skipped (overrides NO_PROXY)
+    #[arg(long, value_name = "LIST", value_parser = secret)]
+    no_proxy: Option<Secret>,
 }
 
 /// A string that may contain a password and is redacted in `Debug` output.
@@ -35,55 +49,39 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Proxy flags and their corresponding environment variables.
-const PROXIES: [(&str, &str); 3] =
-    [("http-proxy", "HTTP_PROXY"), ("https-proxy", "HTTPS_PROXY"), ("no-proxy", "NO_PROXY")];
+fn secret(value: &str) -> Result<Secret, Expected> {
+    Ok(Secret(value.to_owned()))
+}
+
+fn mirror(value: &str) -> Result<Mirror, Expected> {
+    Mirror::parse(value).map_err(|_| Expected("https://HOST[:PORT], without a path"))
+}
+
+/// Returns a registry's host and the executable of its credential helper.
+fn credential_helper(value: &str) -> Result<(String, PathBuf), Expected> {
+    let pair = value::pair(value).ok().filter(|(_, helper)| !helper.is_empty());
+    let (host, helper) = pair.ok_or(Expected("HOST=NAME or HOST=/PATH"))?;
+    let program = if helper.starts_with('/') { helper } else { format!("docker-credential-{helper}") };
+    Ok((registry_at(&host).to_owned(), program.into()))
+}
 
 impl RegistryAccess {
-    /// Applies one setting. Returns `false` if `name` is not a registry client setting.
-    pub(crate) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
-        match name {
-            "insecure-registries" => self.insecure.push(value.to_owned()),
-            "certs-dir" => self.certificates.push(value.into()),
-            "signature-policy" => self.signature_policy = Some(value.into()),
-            "credential-helpers" => {
-                let parts =
-                    value.split_once('=').filter(|(host, helper)| !host.is_empty() && !helper.is_empty());
-                let (host, helper) = parts.ok_or_else(|| bad(name, value, "HOST=NAME or HOST=/PATH"))?;
-                let program = if helper.starts_with('/') {
-                    helper.to_owned()
-                } else {
-                    format!("docker-credential-{helper}")
-                };
-                self.credential_helpers.insert(registry_at(host).to_owned(), program.into());
-            }
-            "registry-mirrors" => {
-                let mirror = Mirror::parse(value);
-                self.mirrors
-                    .push(mirror.map_err(|_| bad(name, value, "https://HOST[:PORT], without a path"))?);
-            }
-            _ => {
-                let Some(place) = PROXIES.iter().position(|(flag, _)| *flag == name) else {
-                    return Ok(false);
-                };
-                self.proxies[place] = Some(Secret(value.to_owned()));
-            }
-        }
-        Ok(true)
+    /// Creates the settings of a standalone registry, which takes its proxies from the environment.
+    pub(crate) fn new(insecure_registries: Vec<String>, certs_dir: Vec<PathBuf>) -> Self {
+        Self { insecure_registries, certs_dir, ..Self::default() }
     }
 
     /// Returns the proxy setting for `variable`, such as `HTTP_PROXY`. The daemon's flag takes precedence,
     /// followed by the uppercase and then the lowercase environment variable.
     fn proxy(&self, variable: &str) -> String {
-        let place = PROXIES.iter().position(|(_, name)| *name == variable);
-        match place.and_then(|place| self.proxies[place].as_ref()) {
-            Some(value) => value.0.clone(),
-            None => std::env::var(variable)
-                .ok()
-                .filter(|value| !value.is_empty())
-                .or_else(|| std::env::var(variable.to_ascii_lowercase()).ok())
-                .unwrap_or_default(),
-        }
+        let flag = match variable {
+            "HTTP_PROXY" => &self.http_proxy,
+            "HTTPS_PROXY" => &self.https_proxy,
+            _ => &self.no_proxy,
+        };
+        let env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let value = flag.as_ref().map(|it| it.0.clone()).or_else(|| env(variable));
+        value.or_else(|| env(&variable.to_ascii_lowercase())).unwrap_or_default()
     }
 
     /// Returns the proxy setting for `variable`, such as `HTTP_PROXY`, with credentials masked.
@@ -108,47 +106,19 @@ impl RegistryAccess {
         let proxies = Proxies::new(&proxy("HTTP_PROXY"), &proxy("HTTPS_PROXY"), &proxy("NO_PROXY"));
         let mut registries = Registries {
             http: Config {
-                insecure: InsecureHosts::new(&self.insecure),
+                insecure: InsecureHosts::new(&self.insecure_registries),
                 proxies: proxies.map_err(SettingsError::Proxy)?,
                 ..Config::default()
             },
-            mirrors: self.mirrors.clone(),
-            credential_helpers: self.credential_helpers.clone(),
+            mirrors: self.registry_mirrors.clone(),
+            credential_helpers: self.credential_helpers.iter().cloned().collect(),
             signature_policy: self.signature_policy.clone(),
             ..Registries::default()
         };
         self.signature_policy.as_deref().map(Policy::read).transpose().map_err(SettingsError::Signatures)?;
-        if !self.certificates.is_empty() {
-            registries.http.cert_dirs.clone_from(&self.certificates);
+        if !self.certs_dir.is_empty() {
+            registries.http.cert_dirs.clone_from(&self.certs_dir);
         }
         Ok(registries)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn flags_name_mirrors_directories_and_proxies() {
-        let mut reach = RegistryAccess::default();
-        for (name, value) in [
-            ("insecure-registries", "reg:5000"),
-            ("certs-dir", "/certs"),
-            ("registry-mirrors", "https://mirror.example/"),
-            ("https-proxy", "http://user:geheim@proxy:3128"),
-            ("no-proxy", "reg"),
-        ] {
-            assert!(reach.apply(name, value).unwrap(), "{name}");
-        }
-        assert!(!reach.apply("other", "x").unwrap());
-        assert!(reach.apply("registry-mirrors", "mirror/path").is_err());
-        assert_eq!(reach.shown_proxy("HTTPS_PROXY"), "http://xxxxx@proxy:3128");
-        assert!(!format!("{reach:?}").contains("geheim"));
-        let registries = reach.registries().unwrap();
-        assert_eq!(registries.http.cert_dirs, [PathBuf::from("/certs")]);
-        assert_eq!(registries.mirrors.len(), 1);
-        reach.apply("http-proxy", "socks5://proxy").unwrap();
-        assert!(matches!(reach.registries(), Err(SettingsError::Proxy(_))));
     }
 }

@@ -4,10 +4,7 @@ use super::*;
 
 fn run(args: &[&str]) -> Result<Settings, SettingsError> {
     let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
-    match read(&args)? {
-        Invocation::Run(settings) => Ok(*settings),
-        other => panic!("{other:?}"),
-    }
+    read(&args, false)
 }
 
 #[test]
@@ -36,7 +33,10 @@ fn flags_set_what_they_name() {
     assert_eq!(settings.run_root, PathBuf::from("/r"));
     assert_eq!(settings.hosts, [Host::Unix("/tmp/x.sock".into())]);
     assert_eq!(settings.log_level, "debug");
-    assert_eq!(settings.default_address_pools, [Pool { base: "10.9.0.0/16".into(), size: 24 }]);
+    assert_eq!(
+        settings.default_address_pools,
+        [AddressPool { base: Subnet::parse("10.9.0.0/16").unwrap(), size: 24 }]
+    );
 }
 
 #[test]
@@ -49,10 +49,10 @@ fn refusals_name_what_is_wrong() {
     let refused = |args: &[&str]| run(args).unwrap_err().to_string();
     assert!(refused(&["--colour"]).contains("unexpected argument '--colour'"));
     assert!(refused(&["--mtu"]).contains("a value is required for '--mtu <BYTES>'"));
-    assert!(refused(&["--mtu", "big"]).contains("\"big\" for --mtu"));
+    assert!(refused(&["--mtu", "big"]).contains("'big' for '--mtu"));
     assert!(refused(&["start"]).contains("'start'"));
     assert!(refused(&["-H", "tcp://0.0.0.0:2375"]).contains("without TLS"));
-    assert!(refused(&["--label", "x"]).contains(r#"for --label ("labels" in daemon.json)"#));
+    assert!(refused(&["--label", "x"]).contains("expected KEY=VALUE"));
     assert!(refused(&["--tlsverify"]).contains("--tlscacert"));
     assert!(refused(&["--default-runtime", "kata"]).contains("--add-runtime kata="));
     assert!(refused(&["-H=tcp://0.0.0.0:2375"]).contains("without TLS"));
@@ -73,12 +73,19 @@ fn a_file_gives_what_flags_do_not() {
     let settings = run(&["--config-file", path.to_str().unwrap(), "--mtu=1300"]).unwrap();
     assert_eq!(settings.data_root, PathBuf::from("/from-file"));
     assert_eq!(settings.mtu, Some(1300));
-    assert_eq!(settings.runtimes["crun"], PathBuf::from("/usr/bin/crun"));
-    assert_eq!(settings.default_ulimits, ["nofile=100:200"]);
-    assert_eq!(settings.log_opts["max-size"], "1m");
+    assert_eq!(settings.runtimes, [("crun".into(), "/usr/bin/crun".into())]);
+    assert_eq!(settings.default_ulimits, [Ulimit { name: "nofile".into(), soft: 100, hard: 200 }]);
+    assert_eq!(settings.log_opts, [("max-size".into(), "1m".into())]);
     std::fs::write(&path, r#"{"data-rot":"/x"}"#).unwrap();
     let error = run(&["--config-file", path.to_str().unwrap()]).unwrap_err().to_string();
     assert!(error.contains("data-rot"), "{error}");
+    std::fs::write(&path, r#"{"labels":["x"]}"#).unwrap();
+    let error = run(&["--config-file", path.to_str().unwrap()]).unwrap_err().to_string();
+    assert!(error.contains("\"labels\" in configuration file") && error.ends_with("KEY=VALUE"), "{error}");
+    std::fs::write(&path, r#"{"registry-listen":"127.0.0.1:1","registry-read-only":true,"halt":true}"#)
+        .unwrap();
+    let settings = run(&["--config-file", path.to_str().unwrap()]).unwrap();
+    assert!(settings.own_registry.listen.is_some() && !settings.halt);
 }
 
 /// Every key of dockerd 28.5, with a value that a daemon.json may contain.
@@ -125,12 +132,15 @@ fn a_file_of_dockerd_s_is_taken_whole_and_what_has_no_effect_is_told() {
         assert_eq!(told(about), 0, "{about} in {:?}", settings.warnings);
     }
     assert_eq!((settings.mtu, settings.log_level.as_str()), (None, "debug"));
-    assert_eq!(settings.defaults.bridge["com.docker.network.bridge.enable_icc"], "false");
-    assert_eq!(settings.defaults.host_gateways, ["10.0.0.1".parse::<IpAddr>().unwrap()]);
-    assert!(settings.runtimes.contains_key("nvidia") && !settings.runtimes.contains_key("v"));
-    let args: Vec<String> = ["--validate", "--config-file", file].map(str::to_owned).into();
-    assert_eq!(read(&args).unwrap(), Invocation::Validate(Box::new(settings)));
-    assert_eq!(run(&["--authorization-plugin", "opa"]).unwrap().plugins.authorization, ["opa"]);
+    assert_eq!((settings.icc, settings.has_feature("buildkit")), (Some(false), false));
+    assert_eq!(settings.host_gateway_ips, ["10.0.0.1".parse::<IpAddr>().unwrap()]);
+    assert_eq!(settings.runtimes, [("nvidia".into(), "nvidia-container-runtime".into())]);
+    assert_eq!(
+        settings.default_network_opts,
+        [("bridge".into(), ("com.docker.network.driver.mtu".into(), "1400".into()))]
+    );
+    assert_eq!(settings.registries.shown_proxy("HTTP_PROXY"), "http://p:80");
+    assert_eq!(run(&["--authorization-plugin", "opa"]).unwrap().authorization_plugins, ["opa"]);
 }
 
 #[test]
@@ -166,15 +176,96 @@ fn flags_of_dockerd_s_are_known_too() {
         "{:?}",
         settings.warnings
     );
-    assert_eq!(settings.defaults.security.no_new_privileges, Some(true));
+    assert_eq!(settings.no_new_privileges, Some(true));
 }
 
 #[test]
-fn sizes_have_units() {
-    assert_eq!(bytes("x", "64m").unwrap(), 64 << 20);
-    assert_eq!(bytes("x", "1gb").unwrap(), 1 << 30);
-    assert_eq!(bytes("x", "12").unwrap(), 12);
-    assert!(bytes("x", "lots").is_err());
+fn the_flags_are_consistent() {
+    command().debug_assert();
+}
+
+#[test]
+fn invalid_values_are_refused() {
+    for flag in [
+        "--default-shm-size=lots",
+        "--default-address-pool=base=172.30.0.0/16,size=8",
+        "--default-address-pool=base=172.30.0.0/16,size=33",
+        "--default-address-pool=base=172.30.0.0/16,size=24,x=1",
+        "--bip=nonsense",
+        "--bip=fd00::1/64",
+        "--default-ipc-mode=host",
+        "--ip=x",
+        "--seccomp-profile=/nowhere",
+        "--http-ingress-listen=everywhere",
+        "--acme-email=nobody",
+        "--registry-mirror=mirror/path",
+        "--cri-stream-address=0.0.0.0:1",
+        "--node-generic-resource=gpu",
+        "--node-generic-resource=gpu=-1",
+        "--node-generic-resource=gpu=a,gpu=a",
+        "--node-generic-resource=gpu=a,gpu=1",
+        "--node-generic-resource=seat=1,seat=2",
+        "--dashboard-listen=0.0.0.0:1",
+        "--handover",
+        // An unset variable in a unit file must not turn a protection off.
+        "--registry-htpasswd=",
+        "--signature-policy=",
+        "--tlsverify=",
+    ] {
+        let error = run(&[flag]).unwrap_err().to_string();
+        assert!(error.contains(flag.split('=').next().unwrap()), "{flag}: {error}");
+    }
+    assert_eq!(run(&["--node-generic-resource=gpu=a,gpu=b,seat=2"]).unwrap().node_generic_resources.len(), 3);
+    assert_eq!(run(&["--bip=10.1.0.1/16", "--bip", ""]).unwrap().bip, None);
+}
+
+#[test]
+fn credentials_appear_in_no_error_or_debug_output() {
+    for flag in [
+        "--registry-storage=s3://anna:geheim@b",
+        "--registry-cache-of=anna:geheim@b.example",
+        "--job-trace=host=b PASSWORD=geheim",
+        "--alert-webhook=hooks.example/geheim",
+    ] {
+        assert!(!gantry_model::error::chain(&run(&[flag]).unwrap_err()).contains("geheim"), "{flag}");
+    }
+    let settings = run(&["--https-proxy=http://user:geheim@proxy:3128", "--certs-dir=/certs"]).unwrap();
+    assert_eq!(settings.registries.shown_proxy("HTTPS_PROXY"), "http://xxxxx@proxy:3128");
+    assert!(!format!("{settings:?}").contains("geheim"));
+    assert_eq!(settings.registries.registries().unwrap().http.cert_dirs, [PathBuf::from("/certs")]);
+    let unsupported = run(&["--http-proxy=socks5://proxy"]).unwrap().registries.registries();
+    assert!(matches!(unsupported, Err(SettingsError::Proxy(_))));
+}
+
+#[test]
+fn an_ingress_listener_has_an_address_or_a_port_or_is_off() {
+    let listener = |args: &[&str]| run(args).unwrap().http_ingress_listen.map(|it| it.to_string());
+    assert_eq!(listener(&[]).as_deref(), Some("[::]:80"));
+    for (value, expected) in [
+        ("127.0.0.1:8080", Some("127.0.0.1:8080")),
+        ("8080", Some("[::]:8080")),
+        (":81", Some("[::]:81")),
+        ("off", None),
+    ] {
+        assert_eq!(listener(&["--http-ingress-listen", value]).as_deref(), expected);
+    }
+}
+
+#[test]
+fn an_unsupported_log_driver_falls_back_to_json_file() {
+    for (name, driver, options, warnings) in [("awslogs", "json-file", 1, 1), ("syslog", "syslog", 2, 0)] {
+        let it = run(&["--log-driver", name, "--log-opt=max-size=1m", "--log-opt=tag=x"]).unwrap();
+        assert_eq!(
+            (it.log_driver.as_str(), it.log_opts.len(), it.warnings.len()),
+            (driver, options, warnings)
+        );
+    }
+}
+
+#[test]
+fn values_that_match_gantrys_behavior_get_no_warning() {
+    let args = ["--feature=windows-dns-proxy=false", "--userland-proxy=false", "--bridge=none"];
+    assert_eq!(run(&args).unwrap().warnings, [""; 0]);
 }
 
 #[test]

@@ -16,8 +16,10 @@ pub(crate) fn listeners(settings: &Settings) -> Vec<SocketAddr> {
         let port = address.rsplit_once(':')?.1.parse().ok()?;
         Some(address.parse().unwrap_or(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port)))
     });
-    let others = [settings.dashboard.listen, settings.metrics_addr, settings.own_registry.listen];
-    api.chain(others.into_iter().flatten()).chain(settings.cri.stream_address).collect()
+    let others = [settings.dashboard_listen, settings.metrics_addr, settings.own_registry.listen];
+    api.chain(others.into_iter().flatten())
+        .chain(Some(settings.cri.cri_stream_address).filter(|it| it.port() != 0))
+        .collect()
 }
 
 /// Returns the node's API and dashboard URLs, excluding loopback addresses. The dashboard uses them to fail
@@ -25,9 +27,9 @@ pub(crate) fn listeners(settings: &Settings) -> Vec<SocketAddr> {
 pub(crate) fn addresses(settings: &Settings, node: &str) -> Vec<String> {
     let api = settings.hosts.iter().filter_map(|host| match host {
         Host::Unix(_) => Some(host.to_string()),
-        Host::Tcp(address) => far("tcp", address, &settings.tls.as_ref()?.cert, node),
+        Host::Tcp(address) => far("tcp", address, &settings.tls_files()?.cert, node),
     });
-    let dashboard = settings.dashboard.listen.zip(settings.dashboard.tls_cert.as_ref());
+    let dashboard = settings.dashboard_listen.zip(settings.dashboard_tls_cert.as_ref());
     let dashboard =
         dashboard.and_then(|(address, certificate)| far("https", &address.to_string(), certificate, node));
     api.chain(dashboard).collect()

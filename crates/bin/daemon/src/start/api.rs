@@ -13,15 +13,24 @@ pub(super) fn settings(settings: &Settings, id: &str, networks: &Arc<Networks>) 
     ApiSettings {
         info: info(settings, id),
         warnings: Box::new(move || warnings(&all, &networks)),
-        is_rootless: settings.isolation.is_rootless,
+        is_rootless: settings.is_rootless,
         has_cgroups: settings.has_cgroups(),
-        buildkit: settings.features.buildkit,
+        buildkit: settings.has_feature("buildkit"),
         default_addr: settings.default_addr,
-        network_options: settings.defaults.networks.clone(),
-        generic_resources: settings.isolation.resources.clone(),
+        network_options: network_options(settings),
+        generic_resources: settings.node_generic_resources.clone(),
         registry_address: settings.own_registry.listen,
         registry_dir: settings.registry_dir(),
     }
+}
+
+/// Returns the default options of new networks, by driver.
+fn network_options(settings: &Settings) -> BTreeMap<String, BTreeMap<String, String>> {
+    let mut by_driver = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (driver, option) in settings.default_network_opts.clone() {
+        by_driver.entry(driver).or_default().extend([option]);
+    }
+    by_driver
 }
 
 fn info(settings: &Settings, id: &str) -> InfoResponse {
@@ -37,7 +46,7 @@ fn info(settings: &Settings, id: &str) -> InfoResponse {
         labels: settings.labels.clone(),
         default_runtime: settings.default_runtime.clone(),
         default_address_pools: pools
-            .map(|pool| AddressPool { base: pool.base.clone(), size: pool.size })
+            .map(|pool| AddressPool { base: pool.base.to_string(), size: pool.size })
             .collect(),
         security_options: signatures::option(&settings.registries).into_iter().collect(),
         ..InfoResponse::default()
@@ -45,7 +54,7 @@ fn info(settings: &Settings, id: &str) -> InfoResponse {
 }
 
 fn warnings(settings: &Settings, networks: &Networks) -> Vec<(WarningKind, String)> {
-    let is_rate_ignored = settings.isolation.link_rate.is_some() && networks.reservable_rate().is_none();
+    let is_rate_ignored = settings.network_rate.is_some() && networks.reservable_rate().is_none();
     let ignored_rate = is_rate_ignored
         .then(|| "--network-rate has no effect: see the daemon's log for the reason".to_owned());
     let current = [
@@ -59,12 +68,12 @@ fn warnings(settings: &Settings, networks: &Networks) -> Vec<(WarningKind, Strin
 
 fn registries(reach: &RegistryAccess) -> RegistryConfig {
     let mut index_configs = BTreeMap::new();
-    let mirrors: Vec<String> = reach.mirrors.iter().map(ToString::to_string).collect();
+    let mirrors: Vec<String> = reach.registry_mirrors.iter().map(ToString::to_string).collect();
     let hub =
         IndexInfo { name: "docker.io".to_owned(), mirrors: mirrors.clone(), secure: true, official: true };
     index_configs.insert(hub.name.clone(), hub);
     let (networks, hosts): (Vec<&String>, Vec<&String>) =
-        reach.insecure.iter().partition(|entry| entry.contains('/'));
+        reach.insecure_registries.iter().partition(|entry| entry.contains('/'));
     for name in hosts {
         let index = IndexInfo { name: name.clone(), ..IndexInfo::default() };
         index_configs.insert(name.clone(), index);

@@ -2,13 +2,11 @@
 
 use super::StartError;
 use crate::rootless::in_path;
-use crate::settings::{Host, Settings, SettingsError};
+use crate::settings::{Host, Settings, value};
 use gantry_cluster::Timing;
 use gantry_engine::{EngineConfig, RuntimeEntry, RuntimeKind, ids};
-use gantry_model::container::{Dns, Ulimit};
-use gantry_model::overlay::{IpFamily, Subnet};
-use gantry_network::{AddressPool, NetworkConfig};
-use gantry_plugin::PluginsConfig;
+use gantry_model::container::Dns;
+use gantry_network::NetworkConfig;
 use gantry_router::http_ingress::{HttpIngress, HttpIngressConfig};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -24,7 +22,7 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
     let mut config = EngineConfig::new(&settings.data_root, &settings.run_root, monitor);
     // runc is not auto-detected because that name is an alias for the built-in runtime.
     let installed = in_path("crun").map(|path| ("crun".to_owned(), path));
-    let configured = settings.runtimes.iter().map(|(name, path)| (name.clone(), path.clone()));
+    let configured = settings.runtimes.iter().map(|(name, path)| (name.clone(), path.into()));
     for (name, path) in installed.into_iter().chain(configured) {
         config.runtimes.insert(name, RuntimeEntry { path, kind: RuntimeKind::External });
     }
@@ -34,151 +32,82 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
     config.default_init = settings.init;
     config.cgroup_parent.clone_from(&settings.cgroup_parent);
     name.clone_into(&mut config.name);
-    if let Some(driver) = &settings.log_driver {
-        config.default_log_driver.clone_from(driver);
+    config.default_log_driver.clone_from(&settings.log_driver);
+    for (key, text) in &settings.log_opts {
+        let invalid = value::in_option("log-opt", key, text);
+        match key.as_str() {
+            // Docker uses this value for "no limit".
+            "max-size" if text == "-1" => config.default_log_max_size = 0,
+            "max-size" => config.default_log_max_size = value::bytes(text).map_err(invalid)?,
+            "max-file" => config.default_log_max_file = value::positive(text).map_err(invalid)?,
+            "compress" => config.default_log_compress = value::boolean(text).map_err(invalid)?,
+            _ => drop(config.default_log_options.insert(key.clone(), text.clone())),
+        }
     }
-    match settings.log_opts.get("max-size").map(String::as_str) {
-        None => {}
-        // Docker uses this value for "no limit".
-        Some("-1") => config.default_log_max_size = 0,
-        Some(size) => config.default_log_max_size = crate::settings::bytes("log-opt max-size", size)?,
-    }
-    if let Some(count) = settings.log_opts.get("max-file") {
-        let expected = "a positive integer";
-        let count: std::num::NonZeroU32 = crate::settings::number("log-opt max-file", count, expected)?;
-        config.default_log_max_file = count.get();
-    }
-    if let Some(compress) = settings.log_opts.get("compress") {
-        config.default_log_compress = crate::settings::flag("log-opt compress", compress)?;
-    }
-    config.default_log_options.clone_from(&settings.log_opts);
-    config
-        .default_log_options
-        .retain(|key, _| !crate::settings::logging::FILE_OPTIONS.contains(&key.as_str()));
     gantry_engine::check_log_defaults(&config).map_err(StartError::LogDefaults)?;
-    config.default_ulimits =
-        settings.default_ulimits.iter().map(|text| ulimit(text)).collect::<Result<_, _>>()?;
-    let defaults = &settings.defaults;
-    config.default_security.clone_from(&defaults.security);
-    config.default_ipc = defaults.ipc.clone().unwrap_or(config.default_ipc);
-    config.default_cgroup_namespace = defaults.cgroup_namespace;
-    config.host_gateways.clone_from(&defaults.host_gateways);
+    config.default_ulimits.clone_from(&settings.default_ulimits);
+    config.default_security.no_new_privileges = settings.no_new_privileges;
+    config.default_security.seccomp.clone_from(&settings.seccomp_profile);
+    config.default_ipc.clone_from(&settings.default_ipc_mode);
+    config.default_cgroup_namespace = settings.default_cgroupns_mode;
+    config.host_gateways.clone_from(&settings.host_gateway_ips);
     config.default_dns = Dns {
         servers: settings.dns.clone(),
         search: settings.dns_search.clone(),
         options: settings.dns_opts.clone(),
     };
-    config.default_shm_size = settings.default_shm_size.unwrap_or(config.default_shm_size);
+    config.default_shm_size = settings.default_shm_size;
     config.api_socket = settings.hosts.iter().find_map(|host| match host {
         Host::Unix(path) => Some(path.clone()),
         _ => None,
     });
-    if !settings.features.cdi {
+    if !settings.has_feature("cdi") {
         config.device_dirs.clear();
-    } else if let Some(dirs) = &settings.device_dirs {
-        config.device_dirs.clone_from(dirs);
+    } else if !settings.cdi_spec_dirs.is_empty() {
+        config.device_dirs =
+            settings.cdi_spec_dirs.iter().filter(|it| !it.is_empty()).map(Into::into).collect();
     }
     config.has_cgroups = settings.has_cgroups();
-    config.selinux = settings.isolation.selinux;
-    config.remap =
-        settings.isolation.remap.as_deref().map(ids::remap).transpose().map_err(StartError::Remap)?;
-    config.default_stop_timeout = settings.stop_timeout.unwrap_or(config.default_stop_timeout);
+    config.selinux = settings.selinux_enabled;
+    config.remap = settings.userns_remap.as_deref().map(ids::remap).transpose().map_err(StartError::Remap)?;
+    config.default_stop_timeout = settings.stop_timeout;
     Ok(config)
-}
-
-/// Builds the plugin discovery and timeout configuration.
-pub(super) fn plugins_config(settings: &Settings) -> PluginsConfig {
-    let mut config = PluginsConfig::default();
-    if !settings.plugins.dirs.is_empty() {
-        config.dirs.clone_from(&settings.plugins.dirs);
-    }
-    config.timeout = settings.plugins.timeout.unwrap_or(config.timeout);
-    config
 }
 
 /// Builds the network configuration.
 pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, StartError> {
-    let subnet = |name: &str, text: &str| {
-        Subnet::parse(text).map_err(|_| SettingsError::BadValue {
-            name: name.to_owned(),
-            value: text.to_owned(),
-            expected: "a network such as 10.10.0.0/16",
-        })
-    };
-    // Parses a pair of settings, one per IP family.
-    let both = |four: (&str, &Option<String>), six: (&str, &Option<String>)| {
-        let one = |family, (name, text): (&str, &Option<String>)| match text {
-            None => Ok(None),
-            Some(text) => match subnet(name, text)? {
-                found if found.family() == family && !found.address().is_multicast() => Ok(Some(found)),
-                _ => Err(SettingsError::BadValue {
-                    name: name.to_owned(),
-                    value: text.clone(),
-                    expected: match family {
-                        IpFamily::V4 => "an IPv4 network such as 10.10.0.0/16",
-                        IpFamily::V6 => "an IPv6 network such as fd00:1::/64",
-                    },
-                }),
-            },
-        };
-        Ok::<_, SettingsError>(one(IpFamily::V4, four)?.into_iter().chain(one(IpFamily::V6, six)?).collect())
-    };
     let own = std::env::current_exe()
         .map_err(|source| StartError::System { operation: "find this executable", source })?;
     let mut config =
         NetworkConfig::new(settings.data_root.join("network"), settings.run_root.join("network"));
     config.node_address = settings.default_addr;
     config.blocks_cloud_metadata = !settings.fleet.allows_cloud_metadata();
-    let (defaults, bridge) = (&settings.defaults, &mut config.default_bridge);
-    bridge.is_off = defaults.bridge_is_off;
-    bridge.ipv6 = defaults.bridge_ipv6;
-    bridge.addresses = both(("--bip", &settings.bip), ("--bip6", &defaults.bridge_address6))?;
-    bridge.ranges =
-        both(("--fixed-cidr", &defaults.bridge_range), ("--fixed-cidr-v6", &defaults.bridge_range6))?;
-    bridge.options.clone_from(&defaults.bridge);
-    if !settings.default_address_pools.is_empty() {
-        let pool = |pool: &crate::settings::Pool| -> Result<AddressPool, SettingsError> {
-            let base = subnet("--default-address-pool", &pool.base)?;
-            if base.prefix() > pool.size {
-                return Err(SettingsError::BadValue {
-                    name: "--default-address-pool".to_owned(),
-                    value: format!("base={base},size={}", pool.size),
-                    expected: "`size` to be greater than or equal to the prefix length of `base`",
-                });
-            }
-            Ok(AddressPool { base, size: pool.size })
-        };
-        let pools = settings.default_address_pools.iter().map(pool).collect::<Result<Vec<_>, _>>()?;
-        // Keep the built-in pools for an IP family that has no configured pool.
-        let has = |family| pools.iter().any(|pool: &AddressPool| pool.base.family() == family);
-        config.pools.retain(|built_in| !has(built_in.base.family()));
-        config.pools.extend(pools);
+    let bridge = &mut config.default_bridge;
+    bridge.is_off = settings.bridge.as_deref() == Some("none");
+    bridge.ipv6 = settings.ipv6;
+    bridge.addresses = settings.bip.into_iter().chain(settings.bip6).collect();
+    bridge.ranges = settings.fixed_cidr.into_iter().chain(settings.fixed_cidr_v6).collect();
+    for (name, value) in [
+        ("enable_icc", settings.icc.map(|it| it.to_string())),
+        ("enable_ip_masquerade", settings.ip_masq.map(|it| it.to_string())),
+        ("host_binding_ipv4", settings.ip.map(|it| it.to_string())),
+    ] {
+        bridge.options.extend(value.map(|value| (format!("com.docker.network.bridge.{name}"), value)));
     }
+    // Keep the built-in pools for an IP family that has no configured pool.
+    let pools = &settings.default_address_pools;
+    config.pools.retain(|built_in| pools.iter().all(|pool| pool.base.family() != built_in.base.family()));
+    config.pools.extend(pools);
     config.cni = settings.cri.cni();
     config.mtu = settings.mtu;
-    config.link_rate.clone_from(&settings.isolation.link_rate);
-    config.vxlan_port = settings.vxlan_port.unwrap_or(config.vxlan_port);
-    if let Some(table) = &settings.nft_table {
-        config.table.clone_from(table);
-    }
+    config.link_rate.clone_from(&settings.network_rate);
+    config.vxlan_port = settings.vxlan_port;
+    config.table.clone_from(&settings.nft_table);
     config.host_firewall = settings.host_firewall;
     config.isolated_netns = settings.rootless().map(|dir| dir.netns());
     config.forwarder = Some(vec![own.clone().into_os_string(), OsString::from("forwarder")]);
     config.resolver = Some(vec![own.into_os_string(), OsString::from("resolver")]);
     Ok(config)
-}
-
-/// Parses `nofile=1024:2048`.
-fn ulimit(text: &str) -> Result<Ulimit, SettingsError> {
-    let bad = || SettingsError::BadValue {
-        name: "--default-ulimit".to_owned(),
-        value: text.to_owned(),
-        expected: "name=soft[:hard]",
-    };
-    let (name, limits) = text.split_once('=').ok_or_else(bad)?;
-    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    let number = |text: &str| text.parse().map_err(|_| bad());
-    Ok(Ulimit { name: name.to_owned(), soft: number(soft)?, hard: number(hard)? })
 }
 
 /// Finds `gantry-runtime` through `GANTRY_RUNTIME`, next to this executable or in `PATH`.
@@ -210,13 +139,12 @@ pub(super) fn timing(heartbeat_ms: Option<u64>) -> Timing {
 pub(super) fn open_http_ingress(settings: &Settings) -> std::io::Result<Arc<HttpIngress>> {
     let dir = settings.run_root.join("router");
     std::fs::create_dir_all(&dir)?;
-    let http_ingress = &settings.http_ingress;
     let config = HttpIngressConfig {
         command: vec![std::env::current_exe()?.into_os_string(), "router".into()],
         dir,
-        plain: http_ingress.listen,
-        secure: http_ingress.tls_listen,
-        access_log: http_ingress.access_log.clone(),
+        plain: settings.http_ingress_listen,
+        secure: settings.http_ingress_tls_listen,
+        access_log: settings.http_ingress_access_log.clone(),
     };
     let http_ingress = Arc::new(HttpIngress::new(config));
     HttpIngress::watch(&http_ingress);
@@ -228,12 +156,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_that_are_no_networks_are_refused() {
-        let pool = |size| crate::settings::Pool { base: "172.30.0.0/16".to_owned(), size };
-        let with = |size| Settings { default_address_pools: vec![pool(size)], ..Settings::default() };
-        assert!(network_config(&with(24)).is_ok());
-        assert!(network_config(&with(8)).unwrap_err().to_string().contains("size=8"));
-        let bridge = Settings { bip: Some("nonsense".to_owned()), ..Settings::default() };
-        assert!(network_config(&bridge).is_err());
+    fn dockers_settings_become_options_of_containers_and_networks() {
+        let line = "--runtime-path=/r --no-new-privileges --seccomp-profile=unconfined --icc=false --ip=127.0.0.1 \
+                    --log-opt=max-size=1m --log-opt=max-size=2m --log-opt=tag=x --cdi-spec-dir= \
+                    --default-address-pool=base=10.9.0.0/16,size=24";
+        let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        let settings = crate::settings::read(&args, false).unwrap();
+        let engine = engine_config(&settings, "").unwrap();
+        assert_eq!(engine.default_security.no_new_privileges, Some(true));
+        assert_eq!(engine.default_security.seccomp, Some(gantry_model::container::Seccomp::Unconfined));
+        assert_eq!((engine.default_log_max_size, engine.default_log_options.len()), (2 << 20, 1));
+        assert!(engine.device_dirs.is_empty());
+        let network = network_config(&settings).unwrap();
+        assert_eq!(network.default_bridge.options["com.docker.network.bridge.enable_icc"], "false");
+        assert_eq!(
+            network.default_bridge.options["com.docker.network.bridge.host_binding_ipv4"],
+            "127.0.0.1"
+        );
+        assert_eq!(network.pools, settings.default_address_pools);
     }
 }

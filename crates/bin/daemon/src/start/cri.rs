@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Opens the CRI of a daemon, if it has a socket.
 pub(super) async fn beside(settings: &Settings, daemon: &Daemon) -> Result<Option<Server>, StartError> {
-    if settings.cri.socket.is_none() {
+    if settings.cri.cri_socket.is_none() {
         let count = daemon.engine.pods.containers.counts().containers;
         if count > 0 {
             tracing::warn!(

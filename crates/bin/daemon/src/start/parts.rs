@@ -12,6 +12,7 @@ use gantry_engine::{Engine, EngineConfig};
 use gantry_executor::attachments::ClusterNetworks;
 use gantry_executor::faults::FaultAgent;
 use gantry_executor::faults::injections::Injections;
+use gantry_executor::host_actions::HostCommands;
 use gantry_executor::pull::Puller;
 use gantry_executor::{Description, NodeExecutor, RunLogs};
 use gantry_gc::{Collector, GcNode};
@@ -80,7 +81,10 @@ pub(super) async fn open(
         host_actions: gantry_executor::host_actions::HostActions::new(
             &settings.data_root,
             &settings.run_root,
-            settings.fleet.commands.clone(),
+            HostCommands {
+                upgrade: settings.fleet.upgrade_command.clone(),
+                reboot: settings.fleet.reboot_command.clone(),
+            },
             settings.delegated_cgroup.is_some(),
         ),
         collector,
@@ -123,7 +127,7 @@ impl<'s> Node<'s> {
             hostname: self.name.clone(),
             host: self.host.clone(),
             labels: engine_labels(settings),
-            resources: settings.isolation.resources.iter().cloned().chain(link).collect(),
+            resources: settings.node_generic_resources.iter().cloned().chain(link).collect(),
             addresses: addresses::addresses(settings, &self.name),
             listeners: addresses::listeners(settings),
         };
@@ -156,8 +160,8 @@ impl<'s> Node<'s> {
             networks: Arc::clone(&self.networks),
             registries: Arc::clone(self.puller.registries()),
             cgroup_version: self.host.cgroup_version,
-            serves_cri: self.settings.cri.socket.is_some(),
-            plugins: self.settings.plugins.authorization.clone(),
+            serves_cri: self.settings.cri.cri_socket.is_some(),
+            plugins: self.settings.authorization_plugins.clone(),
         };
         Arc::new(Authorizer::open(node, &self.settings.data_root, &self.settings.run_root))
     }
@@ -176,7 +180,7 @@ impl<'s> Node<'s> {
             puller: Arc::clone(&self.puller),
             run_root: self.settings.run_root.clone(),
             // Build containers always have IPv4.
-            host_gateway: self.settings.defaults.host_gateways.iter().find(|ip| ip.is_ipv4()).copied(),
+            host_gateway: self.settings.host_gateway_ips.iter().find(|ip| ip.is_ipv4()).copied(),
             networks: Arc::clone(&self.networks),
         };
         let tenants = blocking("reading the build history", move || Tenants::open(history)).await?;
@@ -193,7 +197,7 @@ impl<'s> Node<'s> {
             builder: builds.node.builder.clone(),
             cluster: cluster.clone(),
         };
-        Arc::new(Collector::new(node, self.settings.gc.clone()))
+        Arc::new(Collector::new(node, self.settings.gc_policy.clone()))
     }
 
     fn fault_agent(&self, cluster: &Cluster) -> Arc<FaultAgent> {
@@ -213,12 +217,12 @@ impl<'s> Node<'s> {
         registry: Option<Arc<Registry>>,
     ) -> Arc<Monitor> {
         let settings = self.settings;
+        let api_cert = settings.tls_files().map(|files| files.cert);
         let certificates = [
-            ("the API", settings.tls.as_ref().map(|files| &files.cert)),
+            ("the API", api_cert.as_ref()),
             ("the registry", settings.own_registry.tls_cert.as_ref()),
-            ("the dashboard", settings.dashboard.tls_cert.as_ref()),
+            ("the dashboard", settings.dashboard_tls_cert.as_ref()),
         ];
-        let ingress = &settings.http_ingress;
         Arc::new(Monitor {
             settings: MonitorSettings {
                 data_root: settings.data_root.clone(),
@@ -230,10 +234,10 @@ impl<'s> Node<'s> {
                     .filter_map(|(of, path)| Some((of, path?.clone())))
                     .collect(),
                 acme: gantry_controllers::acme::certificate_spec(
-                    ingress.acme_email.as_ref().map(|_| ingress.acme_server.as_str()),
-                    ingress.acme_dns.solver().as_ref(),
+                    settings.acme_email.as_ref().map(|_| settings.acme_server.as_str()),
+                    settings.acme_dns.solver().as_ref(),
                 ),
-                serves_https: ingress.tls_listen.is_some(),
+                serves_https: settings.http_ingress_tls_listen.is_some(),
             },
             name: self.name.clone(),
             host: self.host.clone(),
@@ -260,7 +264,7 @@ impl<'s> Node<'s> {
     ) -> Result<Arc<Dashboard>, StartError> {
         let settings = self.settings;
         Ok(Arc::new(Dashboard {
-            settings: settings.dashboard.clone(),
+            settings: settings.dashboard(),
             name: self.name.clone(),
             run_root: settings.run_root.clone(),
             api: gantry_worker::LocalApi {
@@ -269,7 +273,7 @@ impl<'s> Node<'s> {
             },
             cluster: cluster.clone(),
             authorizer: Arc::clone(authorizer),
-            access: Access::open(&settings.data_root, &settings.dashboard)?,
+            access: Access::open(&settings.data_root, &settings.dashboard())?,
         }))
     }
 
@@ -281,7 +285,7 @@ impl<'s> Node<'s> {
             images: Arc::clone(&self.images),
             networks: Arc::clone(&self.networks),
             cluster: cluster.clone(),
-            has_authorization: !self.settings.plugins.authorization.is_empty(),
+            has_authorization: !self.settings.authorization_plugins.is_empty(),
         })
     }
 }
@@ -293,7 +297,9 @@ pub(super) async fn open_engine(
     mut network_config: NetworkConfig,
 ) -> Result<(Arc<Store>, Arc<Networks>, Engine), StartError> {
     let root = config.data_dir.clone();
-    config.plugins = Plugins::open(configs::plugins_config(settings), root.join("plugin-cleanups"))?;
+    let plugins =
+        gantry_plugin::PluginsConfig { dirs: settings.plugin_dirs.clone(), timeout: settings.plugin_timeout };
+    config.plugins = Plugins::open(plugins, root.join("plugin-cleanups"))?;
     network_config.plugins = config.plugins.clone();
     let dir = root.join("images");
     let images = blocking("opening the image store", move || Store::open(dir)).await?;
@@ -323,8 +329,8 @@ fn identity(data_root: &Path) -> Result<String, StartError> {
 /// Returns the engine labels that the node reports to the managers.
 fn engine_labels(settings: &Settings) -> Vec<String> {
     let mut labels = settings.labels.clone();
-    if settings.http_ingress.acme_email.is_some() {
-        labels.push(gantry_controllers::acme::server_label(&settings.http_ingress.acme_server));
+    if settings.acme_email.is_some() {
+        labels.push(gantry_controllers::acme::server_label(&settings.acme_server));
     }
     labels
 }

@@ -24,11 +24,10 @@ fn description(arg: &Arg) -> String {
         if !values.is_empty() && !arg.is_hide_possible_values_set() {
             text += &format!(" [values: {}]", values.join(", "));
         }
-        if let [default] = arg.get_default_values()
-            && !default.is_empty()
-            && !arg.is_hide_default_value_set()
-        {
-            text += &format!(" [default: {}]", code(default.display()));
+        let defaults = arg.get_default_values().iter().filter(|it| !it.is_empty());
+        let defaults: Vec<_> = defaults.map(|it| code(it.display())).collect();
+        if !defaults.is_empty() && !arg.is_hide_default_value_set() {
+            text += &format!(" [default: {}]", defaults.join(", "));
         }
     }
     text
@@ -128,11 +127,11 @@ pub fn daemon() -> String {
             None => format!("\n## {heading}\n"),
         };
         let rows = section.iter().map(|arg| {
-            let key = arg.get_id().as_str();
-            let key = if gantry_daemon::settings::FLAG_ONLY.contains(&key) {
+            let key = gantry_daemon::settings::key(arg);
+            let key = if gantry_daemon::settings::FLAG_ONLY.contains(&key.as_str()) {
                 "(flag only)".to_owned()
             } else {
-                code(key)
+                code(&key)
             };
             [key, syntax(arg), description(arg)]
         });
