@@ -130,15 +130,24 @@ secrets: {{password: {{external: true, name: {key}-password, x-gantry: {{generat
     assert_eq!(objects(fixture), before);
     let refused = gantry.fails(&format!("compose -p a_b -f {} run --rm -T db true", file("data", ""))).err;
     assert!(refused.contains("belongs to another application"), "{refused}");
-    gantry.ok("down --volumes -p a_b");
+    // The managers cannot know that the container never ran, so they keep its password and say why.
+    let kept = gantry.try_run(["down", "--volumes", "-p", "a_b"]);
+    let warning = "data-password was not removed because it is in use by volume a_b_data";
+    assert!(kept.code == 0 && kept.err.contains(warning), "{kept:?}");
+    gantry.ok("secret rm data-password");
 
     // A volume that was created by hand keeps its password, also after the services are gone.
-    gantry.ok("volume create h_kept");
-    gantry.ok(&format!("up -p h -f {}", file("kept", "")));
+    gantry.ok("volume create by-hand");
+    gantry.ok(&format!("up -p h -f {}", file("kept", "name: by-hand")));
     gantry.ok("down -p h");
     assert!(gantry.ok("down --volumes --dry-run -p h").contains("keep   secret kept-password"));
     gantry.ok("down --volumes -p h");
     gantry.ok("secret inspect kept-password");
+    // Only a one-off container mounts this volume.
+    gantry.ok("volume create r_once");
+    gantry.ok(&format!("compose -p r -f {} run --rm -T db true", file("once", "")));
+    gantry.ok("down --volumes -p r");
+    gantry.ok("secret inspect once-password");
 
     // An explicit name shares the volume. Its data stays, and so does the password for that data.
     gantry.ok(&format!("up -p c -f {}", file("data", "name: a_b_data")));
@@ -186,7 +195,10 @@ fn large_configs(fixture: &Fixture) {
     assert!(fixture.up(&file("")).contains("nothing has changed"));
     write("b");
     let restarted = fixture.compose(&["restart"]);
-    assert!(restarted.code == 0 && restarted.err.contains("has new content from its file"), "{restarted:?}");
+    assert!(
+        restarted.code == 0 && restarted.err.contains("using the current content of the file"),
+        "{restarted:?}"
+    );
     assert_eq!(fixture.exec("web", &["head", "-c1", "/pages/9"]), "b");
     fixture.done(&["down"]);
     assert_eq!(objects(fixture), "");
@@ -266,6 +278,7 @@ fn exit_condition(fixture: &Fixture) {
     let before = fixture.gantry().ok("ps -q");
     let flags = ["--exit-code-from", "test", "test"];
     assert_eq!([2377, 8080].map(|port| fixture.try_up(&file(port), &flags).code), [1, 0]);
+    assert_eq!(fixture.try_up(&file(8080), &["--abort-on-container-exit", "test"]).code, 0);
     assert_eq!(fixture.gantry().ok("ps -q"), before);
 }
 

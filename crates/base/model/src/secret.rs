@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// A secret or config that is mounted as the file NAME in this directory also becomes the environment
@@ -40,6 +40,10 @@ pub struct Secret {
     /// is removed only together with the volumes.
     #[serde(rename = "GantryGenerated", skip_serializing_if = "crate::is_zero")]
     pub generated: bool,
+    /// For a generated secret, the sources of the volume mounts that were deployed with it. The secret is not
+    /// removed with its application while one of these volumes remains.
+    #[serde(rename = "GantryVolumes", skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
 }
 
 /// A config (Docker API: `Config`).

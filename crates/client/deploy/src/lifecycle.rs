@@ -83,7 +83,7 @@ pub async fn run(name: &str, action: Action, options: Options, context: &Context
         for field in
             fields.iter().filter(|it| it.key.starts_with("secrets.") || it.key.starts_with("configs."))
         {
-            context.progress(format!("{key}: {} has new content from its file", field.key));
+            context.progress(format!("{key}: using the current content of the file for {}", field.key));
         }
     }
     if submitted.generation > 0 {

@@ -44,20 +44,17 @@ pub struct Options<'a> {
 pub async fn run(name: &str, options: Options<'_>, context: &Context) -> Result<()> {
     let Options { services, volumes, project, if_running, timeout, dry_run } = options;
     let external = project.into_iter().flat_map(external_objects).collect();
-    let body =
-        RemovalRequest { services, volumes, external, replace: if_running == IfRunning::Cancel, dry_run };
+    let declared = project.iter().flat_map(|it| it.volumes.values()).filter(|it| !it.external);
+    let (declared_volumes, replace) =
+        (declared.map(|it| it.name.clone()).collect(), if_running == IfRunning::Cancel);
+    let body = RemovalRequest { services, volumes, external, declared_volumes, replace, dry_run };
     if dry_run {
         let plan = context.client.call(RemoveApplication { name: name.into(), body }).await?;
         let services = plan.services.into_iter().map(ObjectName::Service);
         services
             .chain(plan.removed)
             .for_each(|object| preview::report_object(Operation::Remove, &object, context));
-        for kept in plan.kept {
-            let reason = kept
-                .user
-                .map_or("not created by the application".to_owned(), |user| format!("in use by {user}"));
-            context.output(format!("keep   {}: {reason}", kept.object));
-        }
+        plan.kept.iter().for_each(|it| context.output(format!("keep   {}: {}", it.object, it.reason())));
         return Ok(());
     }
     let is_meant = |key: &str| body.services.as_ref().is_none_or(|keys| keys.iter().any(|it| it == key));
@@ -87,7 +84,9 @@ pub async fn run(name: &str, options: Options<'_>, context: &Context) -> Result<
         Operation::Remove.report_object(object, context);
     }
     drop(report);
-    first.kept.union(&last.kept).for_each(|kept| context.warn(kept.to_string()));
+    for kept in first.kept.union(&last.kept) {
+        context.warn(format!("{} was not removed because {}", kept.object, kept.reason()));
+    }
     let waiting = last.waiting.iter().map(|it| format!("node {} {}", it.node, describe(it)));
     let waiting = Vec::from_iter(waiting).join("; ");
     match last.state {

@@ -18,7 +18,7 @@ use gantry_compose::application::{Application, Facts, application};
 use gantry_model::secret::DataSpec;
 use gantry_model::service::ServiceSpec;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
-use gantry_resources::application::{Component, Recreate, SecretKey, give_containers};
+use gantry_resources::application::{Component, Recreate, SecretKey, give_containers, is_derived_name};
 use gantry_resources::release::{ComposeFile, ReleaseFiles};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -313,14 +313,11 @@ fn new_secret_key() -> Result<SecretKey> {
 fn objects(project: &Project, facts: &Facts) -> Result<(Application, DeployRequest)> {
     let mut application = application(project, facts)?;
     application.networks.iter_mut().for_each(mark_network);
-    // Templates have hyphens in place of the underscores of a key.
-    let is_default = |key: &String, name: &String| {
-        [key.clone(), key.replace('_', "-")].iter().any(|key| *name == format!("{}_{key}", project.name))
-    };
-    let explicit = project.networks.iter().filter(|(key, network)| !is_default(key, &network.name));
+    let explicit = project.networks.iter().filter(|(key, it)| !is_derived_name(&it.name, &project.name, key));
     let request = DeployRequest {
         networks: application.networks.clone(),
         explicit_networks: explicit.map(|(_, network)| network.name.clone()).collect(),
+        volumes: project.volumes.values().map(|volume| volume.name.clone()).collect(),
         secrets: application.secrets.clone(),
         configs: application.configs.clone(),
         generated_secrets: application.generated_secrets.clone(),

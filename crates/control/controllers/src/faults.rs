@@ -91,7 +91,7 @@ impl Controller for FaultController {
     fn plan(&mut self, current: &State, inventories: Option<Inventories>, now: Timestamp) -> Step<Round> {
         let orphans = gantry_planner::application::faults::remove_orphans(current);
         if !orphans.is_empty() {
-            return Step { changes: orphans, ..Step::polling(Vec::new(), now, POST_KILL_INTERVAL) };
+            return Step { changes: orphans, ..Step::polling(Vec::new(), now, STEP_INTERVAL[0]) };
         }
         let planned = inventories.as_ref().map_or(current, |(state, _)| state);
         let changes = planned.resources().changes(&self.seen, FaultPolicy::KIND).into_iter();

@@ -539,7 +539,7 @@ impl Controller {
     async fn make(&self) -> Result<(), TaskError> {
         let spec = self.spec().ok_or_else(|| Failure::NoSpec(self.context.task.id.clone()))?;
         self.check_volumes().await?;
-        crate::preflight::check_mounts(&self.engine, spec)?;
+        crate::preflight::check_volume_owners(&self.engine, &spec.mounts)?;
         self.images.ensure_main(spec).await?;
         for image in Vec::from_iter(spec.init_images()) {
             self.images.ensure_mounted(image, spec).await?;

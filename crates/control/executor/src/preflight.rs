@@ -3,14 +3,14 @@
 use crate::container::{self, COMPANION, LABEL_TASK_ID, SpecError};
 use crate::failure::Failure;
 use gantry_cluster::executor::{TaskContext, TaskError};
-use gantry_compose::application::{LABEL_PROJECT, LABEL_STACK, LABEL_VOLUME};
 use gantry_engine::{CreateRequest, Engine};
 use gantry_model::container::{ContainerStatus, IpcMode, Mount, NetworkMode, PidMode, Spec};
 use gantry_model::overlay::Transport;
 use gantry_model::secret::{Config, Secret};
-use gantry_model::service::{ContainerSpec, PublishMode, ServiceSpec};
+use gantry_model::service::{PublishMode, ServiceSpec};
 use gantry_model::task::{NetworkAttachment, Task};
 use gantry_network::Networks;
+use gantry_resources::application::{LABEL_PROJECT, LABEL_STACK, LABEL_VOLUME, is_derived_name};
 use gantry_router::HttpIngress;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +28,8 @@ pub struct Candidate {
     pub containers: Vec<String>,
     /// Parent interfaces required by the service's networks.
     pub parent_links: Vec<String>,
-    /// Whether to check only who owns the service's volumes.
-    pub only_volumes: bool,
+    /// Whether to check who owns the service's volumes, instead of whether its tasks can run.
+    pub volume_owners: bool,
 }
 
 impl Candidate {
@@ -50,9 +50,8 @@ impl Candidate {
         networks: &Networks,
         ingress: &HttpIngress,
     ) -> Result<(), TaskError> {
-        check_volume_owners(engine, &self.service)?;
-        if self.only_volumes {
-            return Ok(());
+        if self.volume_owners {
+            return check_volume_owners(engine, self.service.task_template.mounts());
         }
         let request = request(self.service, engine.config().api_socket.as_deref())?;
         check_name(engine, &request)?;
@@ -107,17 +106,13 @@ fn check_name(engine: &Engine, request: &CreateRequest) -> Result<(), TaskError>
 /// # Errors
 ///
 /// Fails if this node has such a volume.
-pub fn check_volume_owners(engine: &Engine, spec: &ServiceSpec) -> Result<(), TaskError> {
-    spec.task_template.container_spec.iter().try_for_each(|container| check_mounts(engine, container))
-}
-
-pub(crate) fn check_mounts(engine: &Engine, spec: &ContainerSpec) -> Result<(), TaskError> {
+pub fn check_volume_owners(engine: &Engine, mounts: &[Mount]) -> Result<(), TaskError> {
     let is_foreign = |mount: &Mount| {
         let (project, labels) = (deriving_project(mount)?, engine.volumes.get(&mount.source).ok()?.labels);
         let owner = labels.get(LABEL_PROJECT).or(labels.get(LABEL_STACK))?;
         Some(owner != project && mount.source.starts_with(&format!("{owner}_")))
     };
-    match spec.mounts.iter().find(|mount| is_foreign(mount) == Some(true)) {
+    match mounts.iter().find(|mount| is_foreign(mount) == Some(true)) {
         Some(mount) => Err(Failure::ForeignVolume(mount.source.clone()).into()),
         None => Ok(()),
     }
@@ -126,10 +121,8 @@ pub(crate) fn check_mounts(engine: &Engine, spec: &ContainerSpec) -> Result<(), 
 /// Returns the project whose name and volume key make up the source of a mount.
 pub fn deriving_project(mount: &Mount) -> Option<&String> {
     let labels = &mount.volume_options.as_ref()?.labels;
-    let (project, key) = (labels.get(LABEL_PROJECT)?, labels.get(LABEL_VOLUME)?);
-    // Templates have hyphens in place of the underscores of a key.
-    let suffix = mount.source.strip_prefix(project)?.strip_prefix('_')?;
-    (suffix == key || suffix == key.replace('_', "-")).then_some(project)
+    let key = labels.get(LABEL_VOLUME)?;
+    labels.get(LABEL_PROJECT).filter(|project| is_derived_name(&mount.source, project, key))
 }
 
 /// Checks that no host process or standalone container uses one of the published ports. The ports of tasks

@@ -56,6 +56,8 @@ pub struct Submission {
     pub replace: bool,
     /// The networks, secrets and configs that the deployment creates or uses.
     pub objects: Vec<objects::Claim>,
+    /// The application's volumes, which may include some that no service mounts.
+    pub volumes: std::collections::BTreeSet<String>,
     /// The submitting user.
     pub user: String,
     /// The desired application spec.
@@ -130,9 +132,9 @@ pub fn submit(
     let mut ids = Ids::new(*Digest::from_content(id.as_str().as_bytes()).as_bytes());
     let pins = pin::plan(state, name, &spec, &submission.origin, now, &mut ids);
     let mut changes = pins.map_err(|error| ValidationError::Precondition(error.to_string()))?.changes;
-    let mut next = state.clone();
+    let (mut next, volumes) = (state.clone(), &removal::named_volumes(&spec) | &submission.volumes);
     for claim in &submission.objects {
-        let change = Vec::from_iter(claim.change(&next, name, now)?);
+        let change = Vec::from_iter(claim.change(&next, name, &volumes, now)?);
         next = next.preview(now, &change)?;
         changes.extend(change);
     }

@@ -239,6 +239,13 @@ pub fn is_part_of(labels: &BTreeMap<String, String>, application: &str) -> bool 
     labels.get(LABEL_STACK).is_some_and(|name| name == application)
 }
 
+/// Returns whether `name` is the name that `project` derives for the volume or network `key`, and not an
+/// explicit one. Templates have hyphens in place of the underscores of a key.
+pub fn is_derived_name(name: &str, project: &str, key: &str) -> bool {
+    let suffix = name.strip_prefix(project).and_then(|rest| rest.strip_prefix('_'));
+    suffix.is_some_and(|suffix| suffix == key || suffix == key.replace('_', "-"))
+}
+
 /// Returns a service's Compose key, falling back to its name.
 pub fn service_key(spec: &ServiceSpec) -> &str {
     spec.labels.get(LABEL_SERVICE).unwrap_or(&spec.name)

@@ -11,7 +11,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 /// The template that gives each replica its own volume.
 const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
@@ -34,7 +33,7 @@ pub struct Removal {
     pub containers: Option<Selector>,
     /// The volumes to delete unless something uses them.
     pub volumes: Option<Selector>,
-    /// The sources of the deleted services' volume mounts.
+    /// The mount sources that are known to hold the application's data.
     pub mounted: BTreeSet<String>,
 }
 
@@ -78,6 +77,21 @@ impl Selector {
     /// Returns whether an object is selected.
     pub fn matches(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
         self.matches_name(name) && self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+    }
+
+    /// Returns the names of the selected volumes, and the volumes that are kept although one of the `mounted`
+    /// sources names them. Those hold the application's data, so its passwords are kept too.
+    pub fn partition(
+        &self,
+        mounted: &BTreeSet<String>,
+        volumes: impl Iterator<Item = (String, BTreeMap<String, String>)>,
+    ) -> (Vec<String>, BTreeSet<KeptObject>) {
+        let (selected, others): (Vec<_>, Vec<_>) = volumes.partition(|(name, it)| self.matches(name, it));
+        let is_mounted =
+            |name: &String| self.matches_name(name) && mounted.iter().any(|it| is_instance(it, name));
+        let kept = others.into_iter().map(|(name, _)| name).filter(is_mounted);
+        let kept = kept.map(|name| KeptObject { object: ObjectName::Volume(name), user: None });
+        (selected.into_iter().map(|(name, _)| name).collect(), kept.collect())
     }
 
     /// Returns whether an object is selected if it has the labels.
@@ -147,12 +161,11 @@ pub struct KeptObject {
     pub user: Option<String>,
 }
 
-impl fmt::Display for KeptObject {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.user {
-            Some(user) => write!(f, "{} was not removed because it is in use by {user}", self.object),
-            None => write!(f, "{} was not removed because the application did not create it", self.object),
-        }
+impl KeptObject {
+    /// Returns why the object is kept, such as `it is in use by service proxy_web`.
+    pub fn reason(&self) -> String {
+        let in_use = self.user.as_ref().map(|user| format!("it is in use by {user}"));
+        in_use.unwrap_or_else(|| "the application did not create it".to_owned())
     }
 }
 
@@ -166,7 +179,7 @@ pub struct NodeCleanup {
     pub containers: Option<Selector>,
     /// The volumes to delete.
     pub volumes: Option<Selector>,
-    /// The sources of the services' volume mounts. Those that are someone else's are reported as kept.
+    /// The mount sources with the application's data. Those that are someone else's are reported as kept.
     pub mounted: BTreeSet<String>,
     /// Limits the selection on a node that has been down.
     pub snapshot: Option<NodeSnapshot>,
@@ -193,6 +206,8 @@ pub struct RemovalRequest {
     pub volumes: VolumePolicy,
     /// Objects to keep in any case, such as those that the Compose file declares as external.
     pub external: BTreeSet<ObjectName>,
+    /// The volumes that the Compose file declares. They identify data that no service mounts any more.
+    pub declared_volumes: BTreeSet<String>,
     /// Whether to cancel a running deployment instead of failing. A refused request cancels nothing.
     pub replace: bool,
     /// Whether to only report what would be removed.

@@ -44,22 +44,21 @@ pub fn new_faults<'f>(
 
 /// Returns the changes that delete the application's faults, other than the `wanted` ones.
 pub(super) fn remove_others(state: &State, application: &str, wanted: &[FaultSpec]) -> Vec<Change> {
-    let is_obsolete = |it: &Typed<'_, FaultPolicy>| {
-        it.metadata.owner == owner(application) && !wanted.contains(&it.spec.spec)
-    };
-    let obsolete = state.resources().all::<FaultPolicy>().filter(is_obsolete);
-    obsolete.map(|it| Change::delete(ObjectRef::Resource(it.raw.key()))).collect()
+    remove(state, |it| it.metadata.owner == owner(application) && !wanted.contains(&it.spec.spec))
 }
 
 /// Returns the changes that delete each fault of an application whose target service has been removed. A
 /// later service with the same name may be someone else's.
 pub fn remove_orphans(state: &State) -> Vec<Change> {
-    let is_orphan = |fault: &Typed<'_, FaultPolicy>| {
+    remove(state, |fault| {
         let is_gone = |name: &String| {
             state.service_named(name).is_none_or(|it| it.created_at > fault.metadata.created_at)
         };
         fault.metadata.owner.is_some() && fault.spec.policy.target.services.iter().any(is_gone)
-    };
-    let orphans = state.resources().all::<FaultPolicy>().filter(is_orphan);
-    orphans.map(|it| Change::delete(ObjectRef::Resource(it.raw.key()))).collect()
+    })
+}
+
+fn remove(state: &State, is_selected: impl Fn(&Typed<'_, FaultPolicy>) -> bool) -> Vec<Change> {
+    let selected = state.resources().all::<FaultPolicy>().filter(is_selected);
+    selected.map(|it| Change::delete(ObjectRef::Resource(it.raw.key()))).collect()
 }

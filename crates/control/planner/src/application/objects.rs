@@ -16,6 +16,7 @@ use gantry_rbac::Labels;
 use gantry_resources::application::{LABEL_HASH, LABEL_STACK, is_part_of};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// How a deployment gets one of its objects.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -209,7 +210,8 @@ impl Claim {
         matches!(self, Self::Adopt(own) | Self::Use(own) if own == object)
     }
 
-    /// Returns the change that creates or adopts the object, if it needs one.
+    /// Returns the change that creates or adopts the object, if it needs one. A generated secret records the
+    /// deployment's `volumes`.
     ///
     /// # Errors
     ///
@@ -218,6 +220,7 @@ impl Claim {
         &self,
         state: &State,
         application: &str,
+        volumes: &BTreeSet<String>,
         now: Timestamp,
     ) -> Result<Option<Change>, ValidationError> {
         let mut object = match self {
@@ -231,12 +234,21 @@ impl Claim {
             Self::Adopt(ObjectRef::Config(id)) => {
                 state.config(id).map(|it| Object::Config(Box::new(Config::clone(it))))
             }
+            Self::Use(ObjectRef::Secret(id))
+                if let Some(it) =
+                    state.secret(id).filter(|it| it.generated && !volumes.is_subset(&it.volumes)) =>
+            {
+                Some(Object::Secret(Box::new(Secret { application: None, ..Secret::clone(it) })))
+            }
             Self::Use(object) if state.version_of(object).is_some() => return Ok(None),
             Self::Adopt(_) | Self::Use(_) => None,
         };
         let owner = match &mut object {
             Some(Object::Network(network)) => &mut network.application,
-            Some(Object::Secret(secret)) => &mut secret.application,
+            Some(Object::Secret(secret)) => {
+                secret.volumes.extend(volumes.iter().filter(|_| secret.generated).cloned());
+                &mut secret.application
+            }
             Some(Object::Config(config)) => &mut config.application,
             _ => return Err(ValidationError::OutOfSequence),
         };

@@ -137,6 +137,10 @@ impl Submission {
         }
         except.extend(others.iter().flat_map(|it| volume_mounts(&it.spec)).map(|(it, _)| it.source.clone()));
         let only = (!self.is_whole || request.volumes != VolumePolicy::All).then(|| own.clone());
+        if only.is_none() {
+            let secrets = self.spec.secrets.iter().filter_map(|id| state.secret(id));
+            own.extend(secrets.flat_map(|it| &it.volumes).chain(&request.declared_volumes).cloned());
+        }
         (self.spec.mounted, self.spec.volumes) = (own, Some(Selector { only, except, ..allowed }));
     }
 }
@@ -146,6 +150,13 @@ fn volume_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&Mount, &Labels)> 
     static NONE: Labels = Labels::new();
     let mounts = spec.task_template.mounts().iter().filter(|it| matches!(it.r#type.as_str(), "" | "volume"));
     mounts.map(|mount| (mount, mount.volume_options.as_ref().map_or(&NONE, |options| &options.labels)))
+}
+
+/// Returns the sources of a deployment's volume mounts, except for anonymous volumes.
+pub(super) fn named_volumes(deployment: &Application) -> BTreeSet<String> {
+    let mounts = deployment.services.values().flat_map(|service| volume_mounts(&service.spec));
+    let named = mounts.filter(|(it, labels)| !it.source.is_empty() && !labels.contains_key(ANONYMOUS_LABEL));
+    named.map(|(mount, _)| mount.source.clone()).collect()
 }
 
 /// Returns the changes that delete the services, and record the rest of the removal.

@@ -54,6 +54,8 @@ pub struct DeployRequest {
     pub networks: Vec<NetworkSpec>,
     /// The networks that have an explicit name, which other applications with the same access labels may own.
     pub explicit_networks: BTreeSet<String>,
+    /// The volumes that the Compose file declares. The generated secrets are kept while one of them remains.
+    pub volumes: BTreeSet<String>,
     /// The application's secrets. `Data` can be omitted in a dry run, or if the application has the secret.
     pub secrets: Vec<DataSpec>,
     /// The application's configs. `Data` can be omitted in a dry run, or if the application has the config.

@@ -139,7 +139,9 @@ impl Cluster {
         };
         let (objects, mut after) = (vec![network, password, page], state.clone());
         for claim in &objects {
-            let change = Vec::from_iter(claim.change(&after, NAME, self.world.now).expect("a valid object"));
+            let change = Vec::from_iter(
+                claim.change(&after, NAME, &Default::default(), self.world.now).expect("a valid object"),
+            );
             after = after.preview(self.world.now, &change).expect("a valid change");
         }
         let write =
@@ -437,6 +439,25 @@ fn a_removal_that_waits_for_a_node_blocks_only_deployments_of_the_same_data() {
     cluster.run(2);
     assert_eq!((cluster.progress(&name).state, cluster.owned().len()), (RemovalState::Finished, 0));
     cluster.up(spec).unwrap();
+}
+
+#[test]
+fn a_removal_knows_the_volumes_of_a_password_after_the_services_are_gone() {
+    let mut cluster = Cluster::new();
+    for volume in ["first", "second"] {
+        cluster.up(ServiceSpec { labels: team_labels(""), ..with_volumes("shop_db", 0, &[volume]) }).unwrap();
+    }
+    cluster.down(VolumePolicy::Keep).unwrap();
+    cluster.run(10);
+    let mounted = cluster.admit_down("", VolumePolicy::All).spec.mounted;
+    assert_eq!(Vec::from_iter(&mounted), ["first", "second"]);
+
+    let selector = Selector { labels: labels(&[(LABEL_PROJECT, NAME)]), ..Selector::default() };
+    let volumes = [("first", Labels::new()), ("second", selector.labels.clone()), ("shop_x", Labels::new())];
+    let (deleted, kept) =
+        selector.partition(&mounted, volumes.into_iter().map(|(name, it)| (name.into(), it)));
+    assert_eq!(deleted, ["second"]);
+    assert_eq!(Vec::from_iter(kept.into_iter().map(|it| it.object)), [ObjectName::Volume("first".into())]);
 }
 
 #[test]

@@ -19,6 +19,7 @@ use gantry_cluster::ErrorKind;
 use gantry_endpoints::applications::{CheckDeployment, SubmitDeployment};
 use gantry_http_server::ApiError;
 use gantry_model::digest::Digest;
+use gantry_model::fault::FaultSpec;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
@@ -418,6 +419,9 @@ impl<'a> Admission<'a> {
             if !new.is_empty() {
                 self.principal.require(&Operation::on_all(Verb::Create, Kind::Fault))?;
             }
+            let warning =
+                |it: &&FaultSpec| format!("fault {} is injected once the deployment succeeds", it.name);
+            self.response.warnings.extend(new.iter().map(warning));
             self.spec.faults = Some(request.faults.clone());
         }
         self.check_pins(request)
@@ -686,7 +690,20 @@ impl<'a> Admission<'a> {
         let (name, generation, user) = (name.to_owned(), request.generation, principal.name());
         let (replace, objects, ids) =
             (request.replace, std::mem::take(&mut self.objects), Default::default());
-        Ok(Submission { name, labels, generation, replace, objects, user, spec, release, origin, ids })
+        let volumes = request.volumes.clone();
+        Ok(Submission {
+            name,
+            labels,
+            generation,
+            replace,
+            objects,
+            volumes,
+            user,
+            spec,
+            release,
+            origin,
+            ids,
+        })
     }
 }
 

@@ -46,7 +46,8 @@ impl Objects<'_> {
                 _ => ObjectKind::Secret,
             };
             let applied = claim.and_then(|claim| {
-                let change = claim.change(&copy.state, self.claimant.application, self.daemon.cluster.now());
+                let (application, now) = (self.claimant.application, self.daemon.cluster.now());
+                let change = claim.change(&copy.state, application, &Default::default(), now);
                 change.map_err(refused)?.map_or(Ok(()), |change| copy.apply(change)).map(|()| claim)
             });
             let claim = applied.map_err(|error| error.about(kind, name.parts().1.to_owned()))?;

@@ -99,7 +99,7 @@ async fn create_here(
     principal: &Principal,
     Resolved { name, body, data }: Resolved,
 ) -> Result<OneOffCreated, ApiError> {
-    gantry_executor::check_volume_owners(&daemon.engine, &body.service)
+    gantry_executor::check_volume_owners(&daemon.engine, body.service.task_template.mounts())
         .map_err(|error| ApiError::conflict(error.to_string()))?;
     let user = admission::build::tenant(principal).id();
     if let Some((user, container)) = user.zip(body.service.task_template.container_spec.as_ref()) {

@@ -46,7 +46,7 @@ fn candidate(state: &State, spec: &ServiceSpec) -> Candidate {
         service: spec.clone(),
         containers: containers.map(str::to_owned).collect(),
         parent_links: networks.filter_map(parent).collect(),
-        only_volumes: false,
+        volume_owners: false,
     }
 }
 
@@ -114,7 +114,7 @@ impl<'a> Preflight<'a> {
     /// Checks that no node has one of the service's volumes for another application. Tasks follow their
     /// volumes, so a node without the volume is no alternative.
     async fn check_volumes(&mut self, state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
-        check_volume_owners(&self.daemon.engine, spec)
+        check_volume_owners(&self.daemon.engine, spec.task_template.mounts())
             .map_err(|error| ApiError::conflict(error.to_string()))?;
         let mounts =
             Vec::from_iter(spec.task_template.mounts().iter().filter(|it| deriving_project(it).is_some()));
@@ -123,7 +123,7 @@ impl<'a> Preflight<'a> {
         let up = state.nodes().iter().filter(has_volume).filter(|it| it.status.state != NodeState::Down);
         let others = up.map(|it| &it.id).filter(|id| **id != self.here && !self.silent.contains(id));
         let others = Vec::from_iter(others.take(MAX_NODES));
-        let candidate = Candidate { service: spec.clone(), only_volumes: true, ..Candidate::default() };
+        let candidate = Candidate { service: spec.clone(), volume_owners: true, ..Candidate::default() };
         let refusal = self.answers(state, &others, &candidate).await.into_values().flatten().next();
         refusal.map_or(Ok(()), |refusal| Err(ApiError::conflict(refusal)))
     }

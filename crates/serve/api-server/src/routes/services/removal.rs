@@ -31,7 +31,7 @@ use gantry_resources::application::api::ObjectName;
 use gantry_resources::application::{Application, LABEL_PROJECT, LABEL_STACK};
 use gantry_resources::removal::{
     KeptObject, NodeCleanup, NodeCleanupResult, Removal, RemovalProgress, RemovalRequest, RemovalStatus,
-    Selector, VolumePolicy, is_instance,
+    Selector, VolumePolicy,
 };
 use http::Method;
 use std::collections::BTreeSet;
@@ -117,34 +117,13 @@ pub async fn submit(
 
 /// Asks the nodes that are up which of their volumes a removal would delete and keep.
 async fn list_volumes(daemon: &Daemon, state: &State, spec: &Removal) -> RemovalStatus {
-    let mut status = RemovalStatus::default();
-    let Some(selector) = &spec.volumes else { return status };
+    let Some(selector) = &spec.volumes else { return RemovalStatus::default() };
     let request = NodeRequest { method: Method::GET, target: "/volumes", timeout: LIST_TIMEOUT };
     let (lists, _) = request.ask_all::<VolumeList>(&daemon.cluster, state).await;
-    for volume in lists.into_values().flat_map(|list| list.volumes).filter(|it| it.cluster_volume.is_none()) {
-        let labels = volume.labels.unwrap_or_default();
-        if selector.matches(&volume.name, &labels) {
-            status.removed.insert(ObjectName::Volume(volume.name));
-        } else {
-            status.kept.extend(foreign(selector, &spec.mounted, &volume.name, &labels));
-        }
-    }
-    status
-}
-
-/// Returns an unselected volume as kept if it has the application's data, so that the passwords for that data
-/// stay too. It does if a service mounts it. Once the services are gone, only its name can show that.
-fn foreign(
-    selector: &Selector,
-    mounted: &BTreeSet<String>,
-    name: &str,
-    labels: &Labels,
-) -> Option<KeptObject> {
-    let (project, mut labels) = (selector.labels.get(LABEL_PROJECT)?, labels.clone());
-    labels.entry(LABEL_PROJECT.to_owned()).or_insert_with(|| project.clone());
-    let is_own = name.starts_with(&format!("{project}_")) && selector.matches(name, &labels)
-        || selector.matches_name(name) && mounted.iter().any(|source| is_instance(source, name));
-    is_own.then(|| KeptObject { object: ObjectName::Volume(name.to_owned()), user: None })
+    let local = lists.into_values().flat_map(|list| list.volumes).filter(|it| it.cluster_volume.is_none());
+    let volumes = local.map(|it| (it.name, it.labels.unwrap_or_default()));
+    let (own, kept) = selector.partition(&spec.mounted, volumes);
+    RemovalStatus { removed: own.into_iter().map(ObjectName::Volume).collect(), kept, ..Default::default() }
 }
 
 /// Checks the principal's permissions, and selects what it may delete.
@@ -239,13 +218,10 @@ async fn clean(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<NodeCleanupResu
     let (volumes, mut result) = (&daemon.engine.volumes, NodeCleanupResult::default());
     let Some(selector) = &cleanup.volumes else { return Ok(result) };
     let (all, _) = volumes.list_all(&Default::default()).await?;
-    let (own, others): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|it| selector.matches(&it.name, &it.labels));
-    result
-        .kept
-        .extend(others.iter().filter_map(|it| foreign(selector, &cleanup.mounted, &it.name, &it.labels)));
-    for volume in own {
-        let (name, id) = (volume.name.clone(), volumes.id(&volume.name).await.unwrap_or_default());
+    let (own, kept) = selector.partition(&cleanup.mounted, all.into_iter().map(|it| (it.name, it.labels)));
+    result.kept = kept;
+    for name in own {
+        let id = volumes.id(&name).await.unwrap_or_default();
         if cleanup
             .snapshot
             .as_ref()
