@@ -279,6 +279,9 @@ fn exit_condition(fixture: &Fixture) {
     let flags = ["--exit-code-from", "test", "test"];
     assert_eq!([2377, 8080].map(|port| fixture.try_up(&file(port), &flags).code), [1, 0]);
     assert_eq!(fixture.try_up(&file(8080), &["--abort-on-container-exit", "test"]).code, 0);
+    let failing = format!("{}\n  lint: {{image: sample:1, command: 'false', profiles: [test]}}", file(8080));
+    let failed = fixture.try_up(&failing, &["--abort-on-container-exit", "test", "lint"]);
+    assert_eq!(failed.code, 1, "{failed:?}");
     assert_eq!(fixture.gantry().ok("ps -q"), before);
 }
 

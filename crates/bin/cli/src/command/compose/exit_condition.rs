@@ -75,17 +75,29 @@ impl ExitCondition {
         found.retain(|end| project.services.contains_key(&end.service));
         let mut running: BTreeSet<String> =
             found.iter().filter(|end| end.is_running).map(|end| end.service.clone()).collect();
+        let have_all_started = project.services.keys().all(|key| found.iter().any(|it| it.service == *key));
+        let decides_exit_code = |name: &String| match &self.exit_code_from {
+            Some(wanted) => wanted == name,
+            None => {
+                let has_ports = project.services.get(name).is_some_and(|it| !it.ports.is_empty());
+                self.abort_on_container_exit && has_ports && have_all_started && !is_awaited(name)
+            }
+        };
         match &outcome {
             // Ignore jobs that other services depend on, since they are expected to exit.
             Ok(()) => found.retain(|end| {
                 self.exit_code_from.as_ref() == Some(&end.service) || !is_awaited(&end.service)
             }),
             // A container with a port that exits before it listens fails the deployment even with code 0.
-            Err(Error::Stream(_)) => found.retain(|end| {
-                !end.is_running && (end.code != 0 || self.exit_code_from.as_ref() == Some(&end.service))
-            }),
+            Err(Error::Stream(_)) => {
+                found.retain(|end| !end.is_running && (end.code != 0 || decides_exit_code(&end.service)))
+            }
             // The deployment was refused, so any exit is from an earlier run.
             Err(_) => found.clear(),
+        }
+        // The order of exits that have already happened is unknown, so a success must not hide a failure.
+        if self.exit_code_from.is_none() && found.iter().any(|it| !it.is_running && it.code != 0) {
+            found.retain(|it| it.is_running || it.code != 0);
         }
         if found.is_empty() {
             return outcome;
