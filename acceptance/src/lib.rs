@@ -33,6 +33,7 @@ mod lease;
 pub mod machine;
 pub mod nodes;
 pub mod object_store;
+mod packet_loss;
 pub mod players;
 pub mod plugin;
 pub mod private_registry;

@@ -245,7 +245,7 @@ fn things(bench: &Fixture) {
     docker.ok("tag sample:1 127.0.0.1:5000/team/sample:1");
     docker.ok("push --quiet 127.0.0.1:5000/team/sample:1");
     docker.ok("run -d --name broken --restart always sample:1 false");
-    bench.nodes.playground().block_udp(2, 3, 4789).expect("break a path");
+    bench.nodes.block_udp(2, 3, 4789);
     bench.shows("things");
     metrics::metrics(bench);
 }

@@ -265,7 +265,7 @@ fn relayed((): &()) {
     create_on_labeled(&nodes, &format!("{}/app:1", link.host));
     running(&nodes, 1, "web", 1);
     link.set_down(true);
-    nodes.playground().cut(4, 5).expect("cut");
+    nodes.cut(4, 5);
     // Too slow for a first choice, and for the pings of an ordinary connection.
     limit_rate(&nodes, 4, "1800kbit");
     label(&nodes, 5);

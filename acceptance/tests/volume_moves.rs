@@ -270,7 +270,7 @@ fn refused_and_cancelled(nodes: &Nodes) {
 fn relayed(nodes: &Nodes) {
     create(nodes);
     let sum = sh(nodes, "dd if=/dev/urandom of=/data/large bs=1M count=20 2> /dev/null; md5sum /data/large");
-    nodes.playground().cut(2, 3).expect("cut the path");
+    nodes.cut(2, 3);
     nodes.cli(1).ok(&command(nodes, "", 3));
     await_service(nodes, 3);
     assert_eq!(sh(nodes, "md5sum /data/large"), sum);

@@ -55,16 +55,16 @@ fn healed(nodes: &Nodes) {
 }
 
 fn a_blocked_vxlan_port_is_named(nodes: &Nodes) {
-    nodes.playground().block_udp(1, 2, 4789).unwrap_or_else(|e| panic!("{e}"));
+    nodes.block_udp(1, 2, 4789);
     named(nodes, "4789");
-    nodes.playground().heal(1, 2).unwrap_or_else(|e| panic!("{e}"));
+    nodes.heal(1, 2);
     healed(nodes);
 }
 
 fn an_underlay_mtu_that_is_too_small_is_named(nodes: &Nodes) {
-    nodes.playground().shrink_path(1, 2).unwrap_or_else(|e| panic!("{e}"));
+    nodes.shrink_path(1, 2);
     named(nodes, "MTU");
-    nodes.playground().heal(1, 2).unwrap_or_else(|e| panic!("{e}"));
+    nodes.heal(1, 2);
     healed(nodes);
 }
 
@@ -81,7 +81,7 @@ fn two_nodes_cut_off_from_each_other_heal_without_stale_names(nodes: &Nodes) {
     let watched = ObservedService::new(nodes, nodes.service("part").replicas(3).flags("--restart-delay 0s"));
     // The partitioned manager receives no updates meanwhile, and its tasks are replaced.
     let (leader, third, lost) = roles(nodes);
-    nodes.playground().cut(leader, lost).unwrap_or_else(|e| panic!("{e}"));
+    nodes.cut(leader, lost);
     wait::until("the tasks of the node that is cut off are replaced", Duration::from_secs(45), || {
         let running = ["service", "ps", "part", "--filter", "desired-state=running", "--format"];
         let table = nodes.docker(third).ok_args(&[&running[..], &["{{.Node}} {{.CurrentState}}"]].concat());
@@ -90,7 +90,7 @@ fn two_nodes_cut_off_from_each_other_heal_without_stale_names(nodes: &Nodes) {
     });
     let truth = watched.from(third).await_names(3);
     assert_ne!(watched.from(lost).names(), truth, "what is cut off cannot know what changed");
-    nodes.playground().heal(leader, lost).unwrap_or_else(|e| panic!("{e}"));
+    nodes.heal(leader, lost);
     watched.is_right_soon(Instant::now(), &truth);
 }
 
@@ -103,16 +103,16 @@ fn a_path_that_flaps_leaves_no_stale_names(nodes: &Nodes) {
     let watched = ObservedService::new(nodes, nodes.service("flap").replicas(3).flags("--restart-delay 0s"));
     let (leader, third, lost) = roles(nodes);
     for _ in 0..FLAPS {
-        nodes.playground().cut(leader, lost).unwrap_or_else(|e| panic!("{e}"));
+        nodes.cut(leader, lost);
         // These sleeps set the flap timing; they are not synchronization.
         std::thread::sleep(DOWN_DURATION);
-        nodes.playground().heal(leader, lost).unwrap_or_else(|e| panic!("{e}"));
+        nodes.heal(leader, lost);
         std::thread::sleep(UP_DURATION);
     }
     // Keep the last partition in place until the other nodes have converged.
-    nodes.playground().cut(leader, lost).unwrap_or_else(|e| panic!("{e}"));
+    nodes.cut(leader, lost);
     nodes.docker(third).ok("service scale -d flap=6");
     let truth = watched.from(third).await_names(6);
-    nodes.playground().heal(leader, lost).unwrap_or_else(|e| panic!("{e}"));
+    nodes.heal(leader, lost);
     watched.is_right_soon(Instant::now(), &truth);
 }

@@ -44,14 +44,14 @@ fn await_log(nodes: &Nodes, number: usize, text: &str) {
 fn partition((): &()) {
     let nodes = machines(5);
     let pairs = || [1, 2].into_iter().flat_map(|one| [3, 4, 5].map(|other| (one, other)));
-    pairs().for_each(|(one, other)| nodes.playground().cut(one, other).expect("cut"));
+    pairs().for_each(|(one, other)| nodes.cut(one, other));
     let peers = Vec::from_iter((1..=5).map(|number| nodes.address(number)));
     restart_with(&nodes, &json!({"cluster-peers": peers, "cluster-managers": 3}), &[2, 5, 1, 3, 4]);
     await_lines(&nodes, 4, ROLES, &["Ready,Leader", "Ready,Reachable", "Ready,Reachable"]);
     await_log(&nodes, 1, "too few peers have answered");
     assert_eq!(nodes.docker(1).ok("info --format {{.Swarm.LocalNodeState}}"), "inactive");
 
-    pairs().for_each(|(one, other)| nodes.playground().heal(one, other).expect("heal"));
+    pairs().for_each(|(one, other)| nodes.heal(one, other));
     await_lines(
         &nodes,
         4,
