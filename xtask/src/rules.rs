@@ -56,7 +56,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-cri", &["model", "linux", "task", "runtime", "plugin", "images", "engine"]),
     ("gantry-builder", &["model", "http-client", "dockerfile", "linux", "images", "engine", "task"]),
     ("gantry-registry", &["model", "http-client", "credentials", "images", "s3", "task"]),
-    ("gantry-cluster", &["model", "http-client", "planner", "rbac", "task", "resources"]),
+    ("gantry-cluster", &["model", "linux", "http-client", "planner", "rbac", "task", "resources"]),
     (
         "gantry-migration",
         &[
@@ -200,6 +200,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "endpoints",
             "worker",
             "git",
+            "linux",
             "model",
             "planner",
             "rbac",

@@ -333,10 +333,11 @@ fn verify_dates(
     }
 }
 
-/// A verifier that accepts any certificate, for insecure registries.
+/// A verifier that accepts any certificate. It still checks the signature of the handshake.
 #[derive(Debug)]
-struct InsecureVerifier {
-    provider: Arc<CryptoProvider>,
+pub struct InsecureVerifier {
+    /// The source of the signature algorithms.
+    pub provider: Arc<CryptoProvider>,
 }
 
 impl ServerCertVerifier for InsecureVerifier {

@@ -200,19 +200,6 @@ impl Cgroup {
         Ok(())
     }
 
-    /// If the host has a unified (v2) hierarchy, moves the calling process into this cgroup in that
-    /// hierarchy.
-    ///
-    /// # Errors
-    ///
-    /// Fails if `cgroup.procs` cannot be written.
-    pub fn join_unified(&self) -> Result<(), CgroupError> {
-        match self.unified() {
-            Some(dir) => write(&dir.path.join("cgroup.procs"), "0"),
-            None => Ok(()),
-        }
-    }
-
     /// Moves process `pid` into the cgroup in all v1 hierarchies.
     ///
     /// # Errors

@@ -6,34 +6,40 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Atomically replaces a file by writing a temporary file in the same directory and renaming it. Does not
-/// call `fsync`.
+/// Atomically replaces a file by writing a sibling with the extension `tmp` and renaming it. Does not call
+/// `fsync`. Calls that use the same sibling must not overlap.
 ///
 /// # Errors
 ///
 /// Fails if the write or rename fails, for example on a full disk. The original file is left intact.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    std::fs::write(&fresh, bytes).and_then(|()| std::fs::rename(&fresh, path)).inspect_err(|_| {
-        // The temporary file may not have been created.
-        let _ = std::fs::remove_file(&fresh);
-    })
+    replace_with(path, 0o666, |file| file.write_all(bytes))
 }
 
-/// Like [`replace`], but the new content survives a power failure, and only the file's owner can read it.
-/// Calls for the same path must not overlap.
+/// Like [`replace`], but only the file's owner can read it.
+///
+/// # Errors
+///
+/// Fails like [`replace`].
+pub fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_with(path, 0o600, |file| file.write_all(bytes))
+}
+
+/// Like [`replace_private`], but the new content survives a power failure.
 ///
 /// # Errors
 ///
 /// Fails if the write, the rename or a sync fails. The file then has either its old or its new content.
 pub fn replace_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    let mut file = File::options().create(true).write(true).truncate(true).mode(0o600).open(&fresh)?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all());
-    written
-        .and_then(|()| std::fs::rename(&fresh, path))
-        .inspect_err(|_| drop(std::fs::remove_file(&fresh)))?;
+    replace_with(path, 0o600, |file| file.write_all(bytes).and_then(|()| file.sync_all()))?;
     File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+fn replace_with(path: &Path, mode: u32, write: impl Fn(&mut File) -> io::Result<()>) -> io::Result<()> {
+    let temporary = path.with_extension("tmp");
+    let mut file = File::options().create(true).write(true).truncate(true).mode(mode).open(&temporary)?;
+    let replaced = write(&mut file).and_then(|()| std::fs::rename(&temporary, path));
+    replaced.inspect_err(|_| drop(std::fs::remove_file(&temporary)))
 }
 
 /// Starts writing a file's dirty pages to disk (sync_file_range(2)). The data is not guaranteed to be on disk

@@ -256,17 +256,6 @@ impl AsFd for SignalFd {
     }
 }
 
-/// Sets the disposition of `signal` to `SIG_IGN`.
-///
-/// # Errors
-///
-/// Fails if `signal` is invalid, `SIGKILL` or `SIGSTOP`.
-pub fn ignore_signal(signal: i32) -> io::Result<()> {
-    // SAFETY: `SIG_IGN` does not install a handler.
-    let previous = unsafe { libc::signal(signal, libc::SIG_IGN) };
-    if previous == libc::SIG_ERR { Err(io::Error::last_os_error()) } else { Ok(()) }
-}
-
 /// Installs a handler for every signal that terminates a process by default. The handler exits with code 128
 /// plus the signal number. The handlers stay installed until the next exec.
 ///

@@ -75,6 +75,7 @@ mod stateful;
 pub mod store;
 pub mod string_enum;
 pub mod subnet;
+pub mod suggest;
 pub mod swarm;
 pub mod task;
 pub mod task_template;

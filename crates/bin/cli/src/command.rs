@@ -246,7 +246,7 @@ pub enum Command {
     /// Rename a container
     Rename(container::rename::Arguments),
     /// Restart one or more containers
-    Restart(container::restart::Arguments),
+    Restart(container::stop::Arguments),
     /// Remove one or more containers
     Rm(container::rm::Arguments),
     /// Remove one or more images
@@ -264,7 +264,7 @@ pub enum Command {
     /// Display the running processes of a container
     Top(container::top::Arguments),
     /// Unpause all processes within one or more containers
-    Unpause(container::unpause::Arguments),
+    Unpause(container::pause::Arguments),
     /// Update configuration of one or more containers
     Update(container::update::Arguments),
     /// Block until one or more containers stop, then print their exit codes
@@ -364,19 +364,19 @@ impl Command {
             Command::Kill(arguments) => container::kill::run(arguments, context).await,
             Command::Load(arguments) => image::load::run(arguments, context).await,
             Command::Logs(arguments) => container::logs::run(arguments, context).await,
-            Command::Pause(arguments) => container::pause::run(arguments, context).await,
+            Command::Pause(arguments) => container::pause::run("/pause", arguments, context).await,
             Command::Port(arguments) => container::port::run(arguments, context).await,
             Command::Rename(arguments) => container::rename::run(arguments, context).await,
-            Command::Restart(arguments) => container::restart::run(arguments, context).await,
+            Command::Restart(arguments) => container::stop::run("/restart", arguments, context).await,
             Command::Rm(arguments) => container::rm::run(arguments, context).await,
             Command::Rmi(arguments) => image::rm::run(arguments, context).await,
             Command::Save(arguments) => image::save::run(arguments, context).await,
             Command::Start(arguments) => container::start::run(arguments, context).await,
             Command::Stats(arguments) => container::stats::run(arguments, context).await,
-            Command::Stop(arguments) => container::stop::run(arguments, context).await,
+            Command::Stop(arguments) => container::stop::run("/stop", arguments, context).await,
             Command::Tag(arguments) => image::tag::run(arguments, context).await,
             Command::Top(arguments) => container::top::run(arguments, context).await,
-            Command::Unpause(arguments) => container::unpause::run(arguments, context).await,
+            Command::Unpause(arguments) => container::pause::run("/unpause", arguments, context).await,
             Command::Update(arguments) => container::update::run(arguments, context).await,
             Command::Wait(arguments) => container::wait::run(arguments, context).await,
         }

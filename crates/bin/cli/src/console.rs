@@ -15,15 +15,15 @@ use status::StatusLines;
 
 /// The frontend of the CLI.
 pub struct Console {
-    build_mode: Mode,
+    mode: Mode,
     /// The displays that are updated in place.
     live: Mutex<(Option<StatusLines>, Option<View>, Option<Picture>)>,
 }
 
 impl Console {
-    /// Creates a console that shows builds in this mode. Statuses are updated in place only if builds are.
-    pub fn new(build_mode: Mode) -> Self {
-        Self { build_mode, live: Mutex::default() }
+    /// Creates a console that shows builds and statuses in this `--progress` mode.
+    pub fn new(mode: Mode) -> Self {
+        Self { mode, live: Mutex::default() }
     }
 }
 
@@ -34,8 +34,8 @@ impl Frontend for Console {
         match event {
             Event::Output(line) => table::line(line),
             Event::Notice(text) => json::message(text),
-            Event::Warning(text) => json::message(&format!("WARNING: {text}")),
-            Event::Status { name, message, is_done } if !is_json && self.build_mode == Mode::Picture => {
+            Event::Warning(text) => json::warning(text),
+            Event::Status { name, message, is_done } if !is_json && self.mode == Mode::Picture => {
                 statuses.get_or_insert_default().set(name, message, is_done);
             }
             Event::Status { name, message, .. } => json::message(&format!("{name}: {message}")),
@@ -52,7 +52,7 @@ impl Frontend for Console {
                 pull.take().iter_mut().for_each(View::finish);
             }
             Event::Build(progress) => {
-                build::show(progress, if is_json { Mode::Quiet } else { self.build_mode }, picture)
+                build::show(progress, if is_json { Mode::Quiet } else { self.mode }, picture)
             }
         }
     }

@@ -488,10 +488,7 @@ impl Playground {
         let path = state_file(&self.name);
         let text =
             serde_json::to_vec_pretty(self).map_err(|source| Error::State { path: path.clone(), source })?;
-        let new = path.with_extension("new");
-        fs::write(&new, text)
-            .and_then(|()| fs::rename(&new, &path))
-            .map_err(failed(format!("write {}", path.display())))
+        gantry_linux::file::replace(&path, &text).map_err(failed(format!("write {}", path.display())))
     }
 
     fn end_processes(&self) -> Result<(), Error> {

@@ -107,11 +107,6 @@ impl Failure {
         self
     }
 
-    /// Returns whether the build was canceled.
-    pub fn is_canceled(&self) -> bool {
-        self.code == Code::Cancelled
-    }
-
     /// Returns the message that the client prints.
     pub fn message(&self) -> &str {
         &self.message

@@ -19,7 +19,6 @@ use gantry_linux::userns::IdMap;
 use gantry_model::error::chain;
 use gantry_model::id::ContainerId;
 use gantry_plugin::cni::{Attachment, Cni, Outcome};
-use gantry_runtime::atomic_file::write_durably;
 use parking_lot::Mutex;
 use prost::Message;
 use rustix::mount::MountFlags;
@@ -346,7 +345,7 @@ impl Pod {
         };
         // IPAM plugins keep their allocations across a power loss, so this file must survive one too.
         let path = self.data_dir.join("cni.json");
-        write_durably(&path, &serde_json::to_vec(&attachment).map_err(unknown)?)
+        gantry_linux::file::replace_durably(&path, &serde_json::to_vec(&attachment).map_err(unknown)?)
             .map_err(file("write", &path))?;
         let outcome = cni.add(&attachment).map_err(unknown)?;
         replace(&self.path("cni-result.json"), &serde_json::to_vec(&outcome).map_err(unknown)?)?;

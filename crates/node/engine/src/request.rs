@@ -2,6 +2,7 @@
 
 use crate::view::{ContainerView, StateView};
 use bytes::Bytes;
+pub use gantry_images::ChangeKind;
 use gantry_model::container::{ProcessConfig, Resources, RestartPolicy, Spec, StopTimeout};
 use gantry_model::digest::ImageId;
 use gantry_model::endpoint::EndpointSpec;
@@ -304,17 +305,6 @@ pub struct ProcessList {
     pub titles: Vec<String>,
     /// One row for each process.
     pub rows: Vec<Vec<String>>,
-}
-
-/// How a path differs from the image.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ChangeKind {
-    /// The path was modified.
-    Modified = 0,
-    /// The path was added.
-    Added = 1,
-    /// The path was deleted.
-    Deleted = 2,
 }
 
 /// A difference between a container and its image.

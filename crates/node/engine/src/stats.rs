@@ -1,5 +1,6 @@
 //! Statistics of a running container, from its cgroups and its network namespace.
 
+pub use gantry_linux::cgroup::BlockStats;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ pub struct Stats {
     /// Maximum number of processes, or `None` if unlimited.
     pub pids_limit: Option<u64>,
     /// Block I/O counters per device.
-    pub blkio: Vec<BlkioEntry>,
+    pub blkio: Vec<BlockStats>,
     /// Network interfaces by name.
     pub networks: BTreeMap<String, InterfaceStats>,
 }
@@ -67,23 +68,6 @@ impl MemoryStats {
         let idle = counter("total_inactive_file").or(counter("inactive_file")).unwrap_or_default();
         self.usage.saturating_sub(idle)
     }
-}
-
-/// I/O counters for one block device.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct BlkioEntry {
-    /// Major number.
-    pub major: u64,
-    /// Minor number.
-    pub minor: u64,
-    /// Bytes read.
-    pub read_bytes: u64,
-    /// Bytes written.
-    pub write_bytes: u64,
-    /// Number of read operations.
-    pub reads: u64,
-    /// Number of write operations.
-    pub writes: u64,
 }
 
 /// Counters of one network interface.

@@ -19,8 +19,8 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{CWD, Mode};
 use std::collections::HashMap;
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::io::{self};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -234,10 +234,7 @@ fn prepare(dir: &Path, origin: &Origin) -> io::Result<()> {
         rustix::fs::mkfifoat(CWD, dir.join(WAKEUP_FIFO), Mode::RUSR | Mode::WUSR)?;
     }
     let _first_run = fs::remove_file(dir.join(ENDED_MARKER));
-    let half = dir.join("origin.half");
-    let mut file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&half)?;
-    file.write_all(&serde_json::to_vec(origin)?)?;
-    fs::rename(half, dir.join(ORIGIN_FILE))
+    gantry_linux::file::replace_private(&dir.join(ORIGIN_FILE), &serde_json::to_vec(origin)?)
 }
 
 /// Deletes a queue. The origin file is deleted first, because a queue without that file is never resumed. A

@@ -6,6 +6,7 @@ use crate::error::{NetworkError, Result};
 use crate::ports::IngressKey;
 use crate::resolver::protocol::IDENTITY;
 use crate::sandbox::{BoundPort, Endpoint, SandboxSpec};
+use gantry_linux::file::{replace_durably, replace_private};
 use gantry_model::format::{FormatError, FormatHeader};
 use gantry_model::id::SandboxId;
 use gantry_model::network::Network;
@@ -14,9 +15,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self};
+use std::io::{self};
 use std::path::{Path, PathBuf};
 
 /// The file format version.
@@ -285,20 +285,6 @@ pub(crate) fn write<T: Serialize>(path: &Path, content: T, durability: Durabilit
     if durability == Durability::Disk && fs::read(path).is_ok_and(|known| known == bytes) {
         return Ok(());
     }
-    let temp = path.with_extension("tmp");
-    let put = || -> io::Result<()> {
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp)?;
-        file.write_all(&bytes)?;
-        if durability == Durability::Disk {
-            file.sync_all()?;
-        }
-        fs::rename(&temp, path)?;
-        if durability == Durability::Disk
-            && let Some(dir) = path.parent()
-        {
-            File::open(dir)?.sync_all()?;
-        }
-        Ok(())
-    };
-    put().map_err(file("write", path))
+    let replace = if durability == Durability::Disk { replace_durably } else { replace_private };
+    replace(path, &bytes).map_err(file("write", path))
 }

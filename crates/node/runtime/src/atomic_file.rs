@@ -1,6 +1,6 @@
 //! Atomic writes of small files.
 
-use std::{fs, io, io::Write, path::Path};
+use std::{fs, io, path::Path};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
@@ -22,31 +22,14 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Sets aside one block for the next write of `path`, which then succeeds even if the file system has filled
-/// up.
+/// Sets aside one block for the next write of `path`, here or with `gantry_linux::file`. That write then
+/// succeeds even if the file system has filled up.
 ///
 /// # Errors
 ///
 /// Fails if the temporary sibling cannot be written.
 pub fn reserve(path: &Path) -> io::Result<()> {
     fs::write(path.with_extension("tmp"), b"\n")
-}
-
-/// Atomically creates or replaces a file and syncs it, so that it survives a power failure.
-///
-/// # Errors
-///
-/// Fails if the file or its temporary sibling cannot be written or renamed.
-pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    let mut file = fs::File::create(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    match path.parent() {
-        Some(parent) => fs::File::open(parent)?.sync_all(),
-        None => Ok(()),
-    }
 }
 
 #[cfg(test)]

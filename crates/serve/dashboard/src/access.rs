@@ -322,8 +322,7 @@ impl Access {
         spent.retain(|_, until| *until > now);
         let is_new = spent.insert(id.to_owned(), until).is_none();
         let lines: String = spent.iter().map(|(id, until)| format!("{id} {until}\n")).collect();
-        let fresh = self.file.with_extension("new");
-        if let Err(error) = std::fs::write(&fresh, lines).and_then(|()| std::fs::rename(&fresh, &self.file)) {
+        if let Err(error) = gantry_linux::file::replace(&self.file, lines.as_bytes()) {
             tracing::warn!(%error, "failed to save the list of revoked dashboard sessions; will retry the next time a session is revoked");
         }
         is_new

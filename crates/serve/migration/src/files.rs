@@ -3,7 +3,7 @@
 use crate::error::{Result, on};
 use serde::de::DeserializeOwned;
 use std::fs::File;
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
@@ -39,15 +39,7 @@ pub fn name(path: &Path) -> String {
 
 /// Replaces a file atomically and durably. The new file is readable only by its owner.
 pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
-    let dir = path.parent().unwrap_or(path);
-    let write = || {
-        let mut draft = tempfile::NamedTempFile::new_in(dir)?;
-        draft.write_all(content)?;
-        draft.as_file().sync_all()?;
-        draft.persist(path)?;
-        File::open(dir)?.sync_all()
-    };
-    write().map_err(on("write", path))
+    gantry_linux::file::replace_durably(path, content).map_err(on("write", path))
 }
 
 /// Flushes the file system that contains `dir` to disk.

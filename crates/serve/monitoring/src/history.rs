@@ -79,7 +79,7 @@ impl From<&Stats> for Reading {
     fn from(stats: &Stats) -> Reading {
         let network =
             |read: fn(&gantry_engine::stats::InterfaceStats) -> u64| stats.networks.values().map(read).sum();
-        let disk = |read: fn(&gantry_engine::stats::BlkioEntry) -> u64| stats.blkio.iter().map(read).sum();
+        let disk = |read: fn(&gantry_engine::stats::BlockStats) -> u64| stats.blkio.iter().map(read).sum();
         Reading {
             totals: [
                 stats.cpu.total,

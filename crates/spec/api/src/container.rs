@@ -428,21 +428,6 @@ pub struct PathStat {
     pub link_target: String,
 }
 
-/// Converts the kernel's `st_mode` to Go's `os.FileMode`.
-pub fn go_file_mode(mode: u32) -> u32 {
-    let kind = match mode & 0o170_000 {
-        0o040_000 => 1 << 31,
-        0o120_000 => 1 << 27,
-        0o010_000 => 1 << 25,
-        0o140_000 => 1 << 24,
-        0o060_000 => 1 << 26,
-        0o020_000 => (1 << 26) | (1 << 21),
-        _ => 0,
-    };
-    let bit = |kernel: u32, go: u32| if mode & kernel != 0 { go } else { 0 };
-    kind | (mode & 0o777) | bit(0o4000, 1 << 23) | bit(0o2000, 1 << 22) | bit(0o1000, 1 << 20)
-}
-
 /// Response of `POST /containers/prune`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -480,14 +465,6 @@ mod tests {
         assert_eq!(body.config.image, "busybox");
         assert_eq!(body.host_config.resources.memory, 7);
         assert!(body.networking_config.endpoints_config.contains_key("n"));
-    }
-
-    #[test]
-    fn file_modes_are_gos() {
-        assert_eq!(go_file_mode(0o040_755), (1 << 31) | 0o755);
-        assert_eq!(go_file_mode(0o100_644), 0o644);
-        assert_eq!(go_file_mode(0o104_755), (1 << 23) | 0o755);
-        assert_eq!(go_file_mode(0o041_777), (1 << 31) | (1 << 20) | 0o777);
     }
 
     #[test]

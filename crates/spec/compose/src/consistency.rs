@@ -6,8 +6,8 @@ mod limits;
 use crate::error::{Cause, Contradiction, Fault};
 use crate::model::{Action, Mount, MountKind, NetworkMode, Project, Requirement, Service};
 use crate::position::Step;
-use crate::suggest::nearest;
 use crate::tree::Node;
+use gantry_model::suggest::nearest;
 use std::collections::BTreeMap;
 
 /// Checks all active services and all resources.

@@ -5,7 +5,7 @@ mod detail;
 pub use detail::{Contradiction, InvalidEnvLine, InvalidMount, InvalidPort, TemplateError};
 
 use crate::position::{Mark, Step};
-use crate::suggest::Hint;
+use gantry_model::suggest::Hint;
 use std::fmt;
 
 /// Error returned when a project cannot be loaded.

@@ -91,7 +91,6 @@ mod resolve;
 mod schema;
 mod select;
 mod shell;
-mod suggest;
 mod template;
 mod tree;
 mod yaml;
@@ -107,6 +106,7 @@ pub use error::{
     Cause, Contradiction, Error, InvalidEnvLine, InvalidMount, InvalidPort, Limit, Location, ReadError,
     TemplateError,
 };
+pub use gantry_model::suggest::Hint;
 pub use locations::Locations;
 pub use model::{Project, Service};
 pub use portable::{Portable, portable};
@@ -114,4 +114,3 @@ pub use project::{LoadedProject, load};
 pub use raw::{Raw, Variable, raw};
 pub use request::{Host, Request, Skip, UnusedResources};
 pub use schema::{json_schema, keys};
-pub use suggest::Hint;

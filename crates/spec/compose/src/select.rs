@@ -2,7 +2,7 @@
 
 use crate::error::{Cause, Fault};
 use crate::model::{Project, Requirement};
-use crate::suggest::nearest;
+use gantry_model::suggest::nearest;
 use std::collections::BTreeSet;
 
 /// Partitions the services into enabled and disabled ones according to `profiles`.

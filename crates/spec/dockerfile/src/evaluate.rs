@@ -18,9 +18,9 @@ use crate::lint::{Linter, Rule};
 use crate::options::Base;
 use crate::source::Lines;
 use crate::step::{History, Operation, Source, StageId, Step};
-use crate::suggest;
 use gantry_model::container::ProcessConfig;
 use gantry_model::platform::Platform;
+use gantry_model::suggest;
 use state::State;
 use std::collections::HashMap;
 use title::Titles;
@@ -171,7 +171,7 @@ impl Evaluator<'_> {
             // `ARG X` declares the variable even without a value.
             if self.state.arguments.get(name).is_none() && !configure::is_for_builder(name) {
                 self.linter.warn(Rule::UndefinedVar, written, || {
-                    let hint = suggest::nearest(name, variables.names()).0;
+                    let hint = suggest::like_buildkit(name, variables.names()).0;
                     let hint = hint.map(|known| format!(" (did you mean ${known}?)")).unwrap_or_default();
                     format!("Usage of undefined variable '${name}'{hint}")
                 });

@@ -9,10 +9,10 @@ use crate::instruction::{Command, Dockerfile, Instruction, Stage};
 use crate::lint::{Linter, Rule};
 use crate::options::{Base, Options};
 use crate::step::{Source, StageId};
-use crate::suggest::{self, Hint};
 use crate::variables::Variables;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
+use gantry_model::suggest::{self, Hint};
 use jiff::Timestamp;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -87,7 +87,7 @@ impl GlobalScope {
         };
         let known = self.names.get(&name.to_lowercase()).and_then(|stages| stages.last());
         known.copied().ok_or_else(|| {
-            let hint = suggest::nearest(name, self.names.keys().map(String::as_str));
+            let hint = suggest::like_buildkit(name, self.names.keys().map(String::as_str));
             Error::new(InvalidPlan::Target { name: shown(name), hint })
         })
     }
@@ -254,7 +254,7 @@ impl GlobalScope {
     }
 
     fn nearest(&self, name: &str) -> Hint {
-        suggest::nearest(name, self.globals.names())
+        suggest::like_buildkit(name, self.globals.names())
     }
 
     fn hint(&self, value: &Expanded) -> Hint {

@@ -71,7 +71,6 @@ mod quote;
 mod required_paths;
 mod source;
 mod step;
-mod suggest;
 mod variables;
 
 pub use changes::{ChangeError, apply_changes};

@@ -215,8 +215,6 @@ pub enum Expr {
 
 /// Bits of `ct state`.
 pub mod state {
-    /// The packet is invalid: conntrack cannot associate it with a connection.
-    pub const INVALID: u32 = 1;
     /// The packet belongs to a connection that has had traffic in both directions.
     pub const ESTABLISHED: u32 = 2;
     /// The packet is related to an existing connection. For example, the packet is an ICMP error about that

@@ -13,7 +13,6 @@ pub mod pause;
 pub mod port;
 pub mod ps;
 pub mod rename;
-pub mod restart;
 pub mod rm;
 pub mod run;
 pub mod settings;
@@ -21,7 +20,6 @@ pub mod start;
 pub mod stats;
 pub mod stop;
 pub mod top;
-pub mod unpause;
 pub mod update;
 pub mod wait;
 
@@ -67,7 +65,7 @@ pub enum Container {
     /// Rename a container
     Rename(rename::Arguments),
     /// Restart one or more containers
-    Restart(restart::Arguments),
+    Restart(stop::Arguments),
     /// Remove one or more containers
     #[command(visible_alias = "remove")]
     Rm(rm::Arguments),
@@ -83,7 +81,7 @@ pub enum Container {
     /// Display the running processes of a container
     Top(top::Arguments),
     /// Unpause all processes within one or more containers
-    Unpause(unpause::Arguments),
+    Unpause(pause::Arguments),
     /// Update configuration of one or more containers
     Update(update::Arguments),
     /// Block until one or more containers stop, then print their exit codes
@@ -107,20 +105,20 @@ impl Container {
             Container::Kill(arguments) => kill::run(arguments, context).await,
             Container::Logs(arguments) => logs::run(arguments, context).await,
             Container::Ls(arguments) => ps::run(arguments, context).await,
-            Container::Pause(arguments) => pause::run(arguments, context).await,
+            Container::Pause(arguments) => pause::run("/pause", arguments, context).await,
             Container::Port(arguments) => port::run(arguments, context).await,
             Container::Prune(arguments) => {
                 prune::run(arguments, prune::PruneTarget::Containers, context).await
             }
             Container::Rename(arguments) => rename::run(arguments, context).await,
-            Container::Restart(arguments) => restart::run(arguments, context).await,
+            Container::Restart(arguments) => stop::run("/restart", arguments, context).await,
             Container::Rm(arguments) => rm::run(arguments, context).await,
             Container::Run(arguments) => run::run(arguments, context).await,
             Container::Start(arguments) => start::run(arguments, context).await,
             Container::Stats(arguments) => stats::run(arguments, context).await,
-            Container::Stop(arguments) => stop::run(arguments, context).await,
+            Container::Stop(arguments) => stop::run("/stop", arguments, context).await,
             Container::Top(arguments) => top::run(arguments, context).await,
-            Container::Unpause(arguments) => unpause::run(arguments, context).await,
+            Container::Unpause(arguments) => pause::run("/unpause", arguments, context).await,
             Container::Update(arguments) => update::run(arguments, context).await,
             Container::Wait(arguments) => wait::run(arguments, context).await,
         }

@@ -13,7 +13,6 @@ pub mod ps;
 pub mod rebalance;
 pub mod resolve;
 pub mod rm;
-pub mod rollback;
 pub mod scale;
 pub mod settings;
 pub mod tasks;
@@ -51,7 +50,7 @@ pub enum Service {
     #[command(visible_alias = "remove")]
     Rm(rm::Arguments),
     /// Revert changes to a service's configuration
-    Rollback(rollback::Arguments),
+    Rollback(promotion::Arguments),
     /// Scale one or multiple replicated services
     Scale(scale::Arguments),
     /// Update a service
@@ -73,7 +72,7 @@ impl Service {
             Service::Ps(arguments) => ps::run(arguments, context).await,
             Service::Rebalance(arguments) => rebalance::run(arguments, context).await,
             Service::Rm(arguments) => rm::run(arguments, context).await,
-            Service::Rollback(arguments) => rollback::run(arguments, context).await,
+            Service::Rollback(arguments) => promotion::rollback(arguments, context).await,
             Service::Scale(arguments) => scale::run(arguments, context).await,
             Service::Update(arguments) => update::run(*arguments, context).await,
         }

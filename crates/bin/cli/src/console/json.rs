@@ -24,11 +24,19 @@ pub fn is_enabled() -> bool {
 
 /// Prints a line of text, as a log entry if JSON is enabled.
 pub fn message(text: &str) {
+    log("info", "", text);
+}
+
+/// Like [`message`], for a warning.
+pub fn warning(text: &str) {
+    log("warning", "WARNING: ", text);
+}
+
+fn log(level: &str, prefix: &str, text: &str) {
     if is_enabled() {
-        let (level, text) = text.strip_prefix("WARNING: ").map_or(("info", text), |text| ("warning", text));
-        eprintln!("{}", json!({"level": level, "msg": text}));
+        eprintln!("{}", json!({"level": level, "msg": text}))
     } else {
-        eprintln!("{text}");
+        eprintln!("{prefix}{text}")
     }
 }
 

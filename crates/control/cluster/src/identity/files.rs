@@ -11,10 +11,8 @@ use base64::engine::general_purpose::STANDARD;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeRole;
 use gantry_planner::ClusterRecord;
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 /// Keystore label for sealing the private key.
@@ -143,21 +141,9 @@ pub fn make_dir(dir: &Path) -> Result<(), IdentityError> {
 /// Fails if the temporary file cannot be written or renamed, or the directory cannot be synced.
 pub fn replace(path: &Path, content: &[u8]) -> Result<(), IdentityError> {
     // Concurrent writers must not share a temporary file.
-    static NEXT: AtomicU64 = AtomicU64::new(0);
-    let temporary = path.with_extension(format!("new{}", NEXT.fetch_add(1, Ordering::Relaxed)));
-    let mut file = std::fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)
-        .map_err(failed("create", &temporary))?;
-    file.write_all(content).and_then(|()| file.sync_all()).map_err(failed("write", &temporary))?;
-    std::fs::rename(&temporary, path).map_err(failed("replace", path))?;
-    if let Some(dir) = path.parent() {
-        std::fs::File::open(dir).and_then(|f| f.sync_all()).map_err(failed("flush", dir))?;
-    }
-    Ok(())
+    static WRITER: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _guard = WRITER.lock();
+    gantry_linux::file::replace_durably(path, content).map_err(failed("replace", path))
 }
 
 /// Removes a file or directory using `operation`, ignoring a missing path.

@@ -5,8 +5,8 @@ use super::{Containers, image_error, merge, ps};
 use crate::context::blocking;
 use crate::devices;
 use crate::error::{Conflict, Error, Result, rejected};
-use crate::request::{Change, ChangeKind, CommitRequest, ProcessList, ResultStream};
-use crate::stats::{self, BlkioEntry, CpuStats, MemoryStats, Stats};
+use crate::request::{Change, CommitRequest, ProcessList, ResultStream};
+use crate::stats::{self, CpuStats, MemoryStats, Stats};
 use crate::view::OomKills;
 use gantry_dockerfile::apply_changes;
 use gantry_images::create::{LayerSource, NewImage, NewLayer};
@@ -129,14 +129,9 @@ impl Containers {
         let (images, id) = (Arc::clone(&self.context.images), container.id.to_string());
         let changes =
             blocking("comparing with the image", move || images.changes(&id).map_err(image_error)).await?;
-        let kind = |kind| match kind {
-            gantry_images::ChangeKind::Modified => ChangeKind::Modified,
-            gantry_images::ChangeKind::Added => ChangeKind::Added,
-            gantry_images::ChangeKind::Deleted => ChangeKind::Deleted,
-        };
         Ok(changes
             .into_iter()
-            .map(|c| Change { path: c.path.to_string_lossy().into_owned(), kind: kind(c.kind) })
+            .map(|c| Change { path: c.path.to_string_lossy().into_owned(), kind: c.kind })
             .collect())
     }
 
@@ -247,18 +242,7 @@ pub(super) fn read_stats(path: &str, pid: i32) -> Result<Stats> {
         },
         pids: used.pids.current,
         pids_limit: used.pids.limit,
-        blkio: used
-            .block
-            .into_iter()
-            .map(|b| BlkioEntry {
-                major: b.major,
-                minor: b.minor,
-                read_bytes: b.read_bytes,
-                write_bytes: b.write_bytes,
-                reads: b.reads,
-                writes: b.writes,
-            })
-            .collect(),
+        blkio: used.block,
         networks: stats::interfaces(&interfaces),
     })
 }

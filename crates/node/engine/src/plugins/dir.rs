@@ -8,7 +8,7 @@ use gantry_plugin::Managed;
 use gantry_plugin::config::Installed;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -156,12 +156,8 @@ impl PluginDirs {
     pub fn write(&self, record: &Record) -> Result<()> {
         let path = self.path().join(RECORD_FILE);
         let write = || {
-            let draft = path.with_extension("new");
-            let mut file = File::create(&draft)?;
-            file.write_all(&serde_json::to_vec(record)?)?;
-            file.sync_all()?;
-            fs::rename(&draft, &path)?;
-            path.ancestors().skip(1).take(3).try_for_each(|dir| File::open(dir)?.sync_all())
+            gantry_linux::file::replace_durably(&path, &serde_json::to_vec(record)?)?;
+            path.ancestors().skip(2).take(2).try_for_each(|dir| File::open(dir)?.sync_all())
         };
         write().map_err(io("write", &path))
     }

@@ -84,13 +84,9 @@ impl Manifest {
     }
 
     fn write(&self, dir: &Path) -> Result<()> {
-        let draft = dir.join("standby.new");
-        let written = File::create(&draft).and_then(|mut file| {
-            file.write_all(&serde_json::to_vec(self)?)?;
-            file.sync_all()
-        });
-        written.map_err(io("write", &draft))?;
-        local::rename(&draft, &dir.join(MANIFEST_FILE), RenameFlags::empty())
+        let path = dir.join(MANIFEST_FILE);
+        let write = || gantry_linux::file::replace_durably(&path, &serde_json::to_vec(self)?);
+        write().map_err(io("write", &path))
     }
 }
 

@@ -28,9 +28,7 @@ pub(super) fn now() -> Duration {
 pub fn extend(path: &Path, until: Instant) -> io::Result<()> {
     // Read the boot clock first, so that a delay between the two clock reads can only shorten the lease.
     let end = now().saturating_add(until.saturating_duration_since(Instant::now()));
-    let new = path.with_extension("new");
-    std::fs::write(&new, end.as_millis().to_string())?;
-    std::fs::rename(new, path)
+    gantry_linux::file::replace(path, end.as_millis().to_string().as_bytes())
 }
 
 /// Returns the deadline in the lease file, or `None` if it cannot be read.

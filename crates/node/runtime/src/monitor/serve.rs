@@ -520,7 +520,7 @@ impl Monitor {
         let written = serde_json::to_vec(status).map_err(std::io::Error::from);
         // A connected engine persists the exit status itself, so the fsync can be skipped.
         let is_heard = self.clients.iter().next().is_some();
-        let write = if is_heard { atomic_file::write } else { atomic_file::write_durably };
+        let write = if is_heard { atomic_file::write } else { gantry_linux::file::replace_durably };
         if let Err(error) = written.and_then(|bytes| write(&path, &bytes)) {
             // Clients still receive the exit frame. The error can only be logged to monitor.log.
             crate::log::to_stderr(&format!("failed to write {}: {error}", path.display()));

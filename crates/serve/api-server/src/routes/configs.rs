@@ -30,7 +30,7 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
         matches(&filters, config)
             && principal.may(&Resource::data(Kind::Config, "", &config.spec).operation(Verb::Read))
     });
-    stream::json(&wanted.map(public).collect::<Vec<_>>())
+    stream::json(&wanted.collect::<Vec<_>>())
 }
 
 fn matches(filters: &Filters, config: &Config) -> bool {
@@ -40,13 +40,8 @@ fn matches(filters: &Filters, config: &Config) -> bool {
         && filters.labels(&config.spec.labels)
 }
 
-/// Returns a config's API representation. Unlike the representation of a secret, it includes the data.
-fn public(config: &Config) -> Config {
-    config.clone()
-}
-
 async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
-    stream::json(&public(&daemon.cluster.config(&id).await?))
+    stream::json(&daemon.cluster.config(&id).await?)
 }
 
 async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataSpec>) -> Reply {

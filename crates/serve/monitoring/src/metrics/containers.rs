@@ -98,7 +98,7 @@ fn traffic(all: &[ContainerUsage]) -> Vec<Metric> {
             used.stats.networks.iter().map(move |(interface, all)| (interface.clone(), number(read(all))))
         })
     });
-    type BlkioCounter = fn(&gantry_engine::stats::BlkioEntry) -> u64;
+    type BlkioCounter = fn(&gantry_engine::stats::BlockStats) -> u64;
     let disks: [(catalog::Descriptor, BlkioCounter); 4] = [
         (catalog::CONTAINER_FS_READS_BYTES, |disk| disk.read_bytes),
         (catalog::CONTAINER_FS_WRITES_BYTES, |disk| disk.write_bytes),
@@ -107,7 +107,7 @@ fn traffic(all: &[ContainerUsage]) -> Vec<Metric> {
     ];
     let disks = disks.into_iter().map(|(descriptor, read)| {
         parts(Metric::new(descriptor), "device", all, move |used| {
-            let device = |disk: &gantry_engine::stats::BlkioEntry| format!("{}:{}", disk.major, disk.minor);
+            let device = |disk: &gantry_engine::stats::BlockStats| format!("{}:{}", disk.major, disk.minor);
             used.stats.blkio.iter().map(move |disk| (device(disk), number(read(disk))))
         })
     });

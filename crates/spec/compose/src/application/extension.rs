@@ -2,10 +2,10 @@
 
 use super::{Diagnostics, ServiceContext, service_name};
 use crate::labels::extension_keys;
-use crate::suggest::{Hint, nearest};
 use crate::tree::{Node, Value};
 use gantry_model::http_ingress::all_labels;
 use gantry_model::service::ServiceSpec;
+use gantry_model::suggest::{Hint, nearest};
 use gantry_model::{handover, job, plan};
 use std::collections::BTreeMap;
 

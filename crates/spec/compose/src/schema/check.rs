@@ -3,8 +3,8 @@
 use super::resources::FILE;
 use super::shape::{BOOL, INTEGER, Keys, Kinds, NULL, NUMBER, STRING, Shape};
 use crate::error::{Cause, Fault, Within};
-use crate::suggest::nearest;
 use crate::tree::{Map, Node, Value};
+use gantry_model::suggest::nearest;
 use std::collections::HashSet;
 
 /// Maximum list length for which duplicates are found by pairwise comparison. Hashing is faster for longer

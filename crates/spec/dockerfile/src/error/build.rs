@@ -1,6 +1,6 @@
 //! File-level, planning and evaluation errors.
 
-use crate::suggest::Hint;
+use gantry_model::suggest::Hint;
 
 /// Error in the Dockerfile as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

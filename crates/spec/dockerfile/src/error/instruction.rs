@@ -1,6 +1,6 @@
 //! Syntax errors in instructions, flags and mounts.
 
-use crate::suggest::Hint;
+use gantry_model::suggest::Hint;
 
 /// Syntax error in an instruction.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

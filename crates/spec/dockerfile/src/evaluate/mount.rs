@@ -6,8 +6,8 @@ use crate::error::{Error, InvalidInstruction, InvalidMount, InvalidPlan, shown};
 use crate::instruction::SourceText;
 use crate::path;
 use crate::step::{Access, Mount, MountKind, Sharing, Source};
-use crate::suggest;
 use gantry_model::size;
+use gantry_model::suggest;
 
 const KEYS: &[&str] = &[
     "type",
@@ -167,7 +167,7 @@ impl Fields {
             "id" => self.id = value,
             "env" => self.variable = Some(value),
             _ => {
-                let hint = suggest::nearest(&key, KEYS.iter().copied());
+                let hint = suggest::like_buildkit(&key, KEYS.iter().copied());
                 return Err(InvalidMount::Key { key: shown(&key), field: shown(field), hint });
             }
         }
@@ -207,5 +207,5 @@ fn choice<T: Copy>(choices: &[(&'static str, T)], value: &str) -> Result<T, sugg
     let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(value));
     found
         .map(|(_, choice)| *choice)
-        .ok_or_else(|| suggest::nearest(value, choices.iter().map(|(name, _)| *name)))
+        .ok_or_else(|| suggest::like_buildkit(value, choices.iter().map(|(name, _)| *name)))
 }

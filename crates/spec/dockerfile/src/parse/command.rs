@@ -3,9 +3,9 @@
 use super::{files, flags, flags::Flags, json, run, words};
 use crate::error::{InvalidFlag, InvalidInstruction, shown};
 use crate::instruction::{Command, CommandLine, From, Heredoc, SourceText};
-use crate::suggest;
 use gantry_model::container::{HealthCheck, HealthTest};
 use gantry_model::duration;
+use gantry_model::suggest;
 use std::time::Duration;
 
 const KEYWORDS: &[&str] = &[
@@ -98,7 +98,7 @@ fn simple(
             Command::Volume(paths)
         }
         _ => {
-            let hint = suggest::nearest_in_any_case(&written.keyword, KEYWORDS.iter().copied());
+            let hint = suggest::like_buildkit_ignoring_case(&written.keyword, KEYWORDS.iter().copied());
             return Err(InvalidInstruction::Unknown { word: shown(&written.keyword), hint });
         }
     })

@@ -1,7 +1,7 @@
 //! Parses the `--name[=value]` flags between an instruction's keyword and its arguments.
 
 use crate::error::{InvalidFlag, shown};
-use crate::suggest;
+use gantry_model::suggest;
 
 /// Flags of an instruction that have not been consumed yet.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl Flags {
     /// Rejects any unconsumed flag as unknown.
     pub fn finish(self) -> Result<(), InvalidFlag> {
         let Some((name, _)) = self.given.first() else { return Ok(()) };
-        let hint = suggest::nearest(name, self.known);
+        let hint = suggest::like_buildkit(name, self.known);
         Err(InvalidFlag::Unknown { name: shown(name), hint })
     }
 

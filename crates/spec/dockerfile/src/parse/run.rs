@@ -4,7 +4,7 @@ use super::{command::command_line, flags::Flags};
 use crate::boolean;
 use crate::error::{InvalidFlag, InvalidInstruction, InvalidMount, shown};
 use crate::instruction::{Device, Heredoc, Network, Run, Security};
-use crate::suggest;
+use gantry_model::suggest;
 
 /// Reads the arguments of `RUN`.
 pub(super) fn run(mut flags: Flags, text: &str, heredocs: Vec<Heredoc>) -> Result<Run, InvalidInstruction> {
@@ -98,7 +98,7 @@ fn device(text: &str) -> Result<Device, InvalidMount> {
             _ if device.name.is_empty() => device.name = field,
             (_, None) => return Err(InvalidMount::NotPair(shown(&field))),
             (key, Some(_)) => {
-                let hint = suggest::nearest(key, ["name", "required"]);
+                let hint = suggest::like_buildkit(key, ["name", "required"]);
                 return Err(InvalidMount::Key { key: shown(key), field: shown(&field), hint });
             }
         }

@@ -4,7 +4,7 @@
 use super::containers::{self, Container, Nodes};
 use super::{Files, project, resources};
 use crate::client::{Call, Query};
-use crate::command::container::{cp, kill, pause, stats, top, unpause};
+use crate::command::container::{cp, kill, pause, stats, top};
 use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -176,7 +176,7 @@ pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<
 /// Pauses the services' containers.
 pub async fn pause(arguments: Services, files: Files, context: &Context) -> Result<()> {
     for (_, container) in of_services(files, &arguments.services, context).await? {
-        pause::run(parse(vec![container.id])?, &container.node).await?;
+        pause::run("/pause", parse(vec![container.id])?, &container.node).await?;
     }
     Ok(())
 }
@@ -184,7 +184,7 @@ pub async fn pause(arguments: Services, files: Files, context: &Context) -> Resu
 /// Unpauses the services' containers.
 pub async fn unpause(arguments: Services, files: Files, context: &Context) -> Result<()> {
     for (_, container) in of_services(files, &arguments.services, context).await? {
-        unpause::run(parse(vec![container.id])?, &container.node).await?;
+        pause::run("/unpause", parse(vec![container.id])?, &container.node).await?;
     }
     Ok(())
 }

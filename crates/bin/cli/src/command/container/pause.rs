@@ -1,4 +1,4 @@
-//! `gantry pause`
+//! `gantry pause` and `gantry unpause`
 
 use crate::client::Query;
 use crate::command::container::path;
@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments of `gantry pause`.
+/// Arguments of `gantry pause` and `gantry unpause`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Container names or IDs
@@ -15,10 +15,10 @@ pub struct Arguments {
     containers: Vec<String>,
 }
 
-/// Pauses each container.
-pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+/// Sends the request `action`, which is `/pause` or `/unpause`, for each container.
+pub async fn run(action: &str, arguments: Arguments, context: &Context) -> Result<()> {
     each(&arguments.containers, async |name| {
-        context.client.post(path(name, "/pause"), Query::new()).await?;
+        context.client.post(path(name, action), Query::new()).await?;
         Ok(Some(name.to_owned()))
     })
     .await

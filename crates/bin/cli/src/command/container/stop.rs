@@ -1,4 +1,4 @@
-//! `gantry stop`
+//! `gantry stop` and `gantry restart`
 
 use crate::client::Query;
 use crate::command::container::path;
@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments of `gantry stop`.
+/// Arguments of `gantry stop` and `gantry restart`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Signal to send to the container
@@ -21,11 +21,11 @@ pub struct Arguments {
     containers: Vec<String>,
 }
 
-/// Stops each container.
-pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+/// Sends the request `action`, which is `/stop` or `/restart`, for each container.
+pub async fn run(action: &str, arguments: Arguments, context: &Context) -> Result<()> {
     each(&arguments.containers, async |name| {
         let query = Query::new().option("t", arguments.timeout).option("signal", arguments.signal.as_deref());
-        context.client.post(path(name, "/stop"), query).await?;
+        context.client.post(path(name, action), query).await?;
         Ok(Some(name.to_owned()))
     })
     .await

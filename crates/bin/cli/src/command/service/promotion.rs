@@ -1,7 +1,9 @@
-//! `gantry service promote` and `gantry service abort`
+//! `gantry service promote`, `gantry service abort` and `gantry service rollback`
 
+use crate::client::Query;
 use crate::command::inspect::{Kind, object};
 use crate::command::service::converge;
+use crate::command::service::update::{read_spec, send};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -9,7 +11,7 @@ use crate::table;
 use clap::Args;
 use gantry_endpoints::applications::{AbortServiceUpdate, PromoteService};
 
-/// Arguments of `gantry service promote` and `gantry service abort`.
+/// Arguments of `gantry service promote`, `gantry service abort` and `gantry service rollback`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Exit immediately instead of waiting for the service to converge
@@ -49,4 +51,16 @@ pub async fn abort(Arguments { detach, quiet, service }: Arguments, context: &Co
     context.client.call(AbortServiceUpdate { id: id.clone() }).await?;
     table::line(&service);
     if detach { Ok(()) } else { converge::wait(&id, quiet, context).await }
+}
+
+/// Rolls a service back to its previous spec.
+pub async fn rollback(arguments: Arguments, context: &Context) -> Result<()> {
+    let service = object(Kind::Service, &arguments.service, false, context).await?;
+    let query = Query::new().set("version", service.int("Version.Index")).set("rollback", "previous");
+    send(service.text("ID"), &read_spec(&service)?, query, None, context).await?;
+    table::line(&arguments.service);
+    if arguments.detach {
+        return Ok(());
+    }
+    converge::wait(service.text("ID"), arguments.quiet, context).await
 }

@@ -71,8 +71,8 @@ fn qos_usage(class: &QosClass, now: &Stats, before: &Stats) -> QosClassUsage {
     let rate =
         |count: &dyn Fn(&Stats) -> u64| (count(now).saturating_sub(count(before)) as f64 / seconds) as u64;
     // Disk limits apply per device, and separately to reads and writes.
-    let of_disks = |counts: [fn(&engine_stats::BlkioEntry) -> u64; 2]| {
-        let of = |stats: &Stats, disk: (u64, u64), count: fn(&engine_stats::BlkioEntry) -> u64| {
+    let of_disks = |counts: [fn(&engine_stats::BlockStats) -> u64; 2]| {
+        let of = |stats: &Stats, disk: (u64, u64), count: fn(&engine_stats::BlockStats) -> u64| {
             stats.blkio.iter().find(|one| (one.major, one.minor) == disk).map_or(0, count)
         };
         let all = now
@@ -121,8 +121,8 @@ fn memory(memory: &engine_stats::MemoryStats) -> MemoryStats {
     }
 }
 
-fn blkio(entries: &[engine_stats::BlkioEntry]) -> BlkioStats {
-    let list = |values: fn(&engine_stats::BlkioEntry) -> (u64, u64)| {
+fn blkio(entries: &[engine_stats::BlockStats]) -> BlkioStats {
+    let list = |values: fn(&engine_stats::BlockStats) -> (u64, u64)| {
         let entries = entries.iter().flat_map(|entry| {
             let (read, write) = values(entry);
             let one = |op: &str, value| BlkioEntry {
