@@ -222,6 +222,7 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
         (service("secrets: [a]") + &format!("secrets: {{a: {{file: {variables}}}}}"), "cannot be read"),
         (service("environment: {A: '${PATH:?}'}"), "PATH is required"),
         (format!("services: {{web: {{build: {context}}}}}"), &context),
+        ("services: {web: {build: .}}".to_owned(), "the dashboard has no source code"),
         ("services: {web: {provider: {type: /bin/true}}}".to_owned(), "no executable"),
     ];
     for (file, reason) in &of_host {
