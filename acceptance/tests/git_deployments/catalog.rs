@@ -53,7 +53,9 @@ fn install(it: &Fixture) {
     std::os::unix::fs::symlink(it.nodes.path("private.yaml"), dir.join("link/compose.yaml"))
         .expect("create a link");
     commit_templates(it);
-    assert_eq!(cli.ok(&format!("catalog add team {}", it.url)), "team/greedy\nteam/hello");
+    let added = cli.try_run(["catalog", "add", "team", &it.url]);
+    assert_eq!((added.code, added.out.trim_end()), (0, "team/greedy\nteam/hello"));
+    assert!(added.err.contains("\"greedy\" fails to load") && !added.err.contains("hello"), "{added:?}");
     assert!(cli.ok("catalog show team/hello").contains("(generated)"));
     for (line, expected) in [
         ("team/hello app", "GREETING is required"),

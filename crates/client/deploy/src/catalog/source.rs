@@ -28,7 +28,7 @@ pub async fn fetch(name: &str, source: &str, context: &Context) -> Result<Catalo
     };
     let mut templates = BTreeMap::new();
     for (name, file) in files {
-        match read(&name, &file) {
+        match read(&name, &file, context) {
             Ok(text) => drop(templates.insert(name, text)),
             Err(error) => context.warn(format!("skipping template {name:?}: {}", error.sentence())),
         }
@@ -41,12 +41,20 @@ pub async fn fetch(name: &str, source: &str, context: &Context) -> Result<Catalo
     Ok(Catalog { source: recorded, templates })
 }
 
-fn read(name: &str, file: &Path) -> Result<String> {
+fn read(name: &str, file: &Path, context: &Context) -> Result<String> {
     gantry_model::team::check_name(name).map_err(|error| Error::invalid(error.to_string()))?;
     // A symbolic link could copy a local file into the catalog, which other users can read.
     if !file.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() <= MAX_SIZE as u64) {
         return Err(Error::invalid("the Compose file is a symbolic link or too large"));
     }
     let text = std::fs::read_to_string(file).map_err(Error::io("read the Compose file"))?;
-    Template::parse(&text).map(|_| text)
+    let template = Template::parse(&text)?;
+    // "1" is a valid string, integer, port and hostname. The real values may differ, so this only warns.
+    let required = template.parameters.iter().filter(|it| it.default.is_null());
+    let samples = required.map(|it| (it.name.clone(), "1".to_owned())).collect();
+    let values = template.values(&Default::default(), &samples);
+    if let Ok(Err(error)) = values.map(|values| template.project(&text, "app", &values)) {
+        context.warn(format!("template {name:?} fails to load with sample values: {}", error.sentence()));
+    }
+    Ok(text)
 }
