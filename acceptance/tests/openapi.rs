@@ -112,15 +112,39 @@ fn reads(nodes: &Nodes) {
         ),
         "backup create db",
         &format!("create --name sample {IMAGE}"),
+        "service rebalance -d sample_web",
+        &format!(
+            "service create -q --no-resolve-image --name old -l com.docker.stack.namespace=old \
+             --stop-signal SIGCONT --stop-grace-period 1h {IMAGE}"
+        ),
     ] {
         nodes.cli(1).ok(line);
     }
+    for (kind, spec) in [
+        ("catalog", json!({"Source": "/templates", "Templates": {"web": "x-template: {}"}})),
+        ("git-repository", json!({"URL": "http://127.0.0.1:1/sample.git"})),
+        ("node-pool", json!({"Provider": "sample"})),
+    ] {
+        let path = format!("gantry/resources/{kind}/sample");
+        nodes.cli(1).call("PUT", &path, &json!({"Spec": spec})).expect("create a resource");
+    }
+    // The task ignores its stop signal, so the removal lasts until the test kills it.
+    let stopping = nodes.cli(1).ok("ps -q --filter name=old.1");
+    nodes.cli(1).call("POST", "gantry/applications/old/down", &json!({})).expect("start a removal");
+    let removals = nodes.cli(1).get("gantry/resources/removal").expect("the removals");
+    let removal = format!(
+        "[[operations]]
+        include-operation-id = ['InspectRemoval', 'InspectRemovalResource']
+        parameters = {{ 'path.name' = {} }}",
+        removals[0]["Metadata"]["Name"]
+    );
     let parameters = r#"
         [parameters]
         "path.name" = "sample"
         "path.id" = "sample"
         "path.owner" = "sample"
         "path.run" = "1"
+        "path.number" = "1"
         watch = false
         follow = false
         stdout = true
@@ -133,7 +157,9 @@ fn reads(nodes: &Nodes) {
         parameters = { name = "sample.release-1" }
 
         [[operations]]
-        include-operation-id = ["InspectIngressConfigResource", "InspectBackupConfigResource"]
+        include-operation-id = [
+            "InspectIngressConfigResource", "InspectBackupConfigResource", "InspectRebalanceResource"
+        ]
         parameters = { name = "default" }
 
         [[operations]]
@@ -148,7 +174,9 @@ fn reads(nodes: &Nodes) {
         include-operation-id = ["ListMembers", "ListBackups"]
         parameters = { "path.id" = "db" }
     "#;
-    let succeeded = schemathesis(nodes, parameters, &["--include-method=GET", "--mode=positive"]);
+    let flags = ["--include-method=GET", "--mode=positive"];
+    let succeeded = schemathesis(nodes, &format!("{parameters}{removal}"), &flags);
+    nodes.cli(1).ok(&format!("kill {stopping}"));
 
     // An error matches the document too, so it says nothing about the schema of a successful response.
     let document = nodes.cli(1).get("gantry/openapi.json").expect("the document");
@@ -158,11 +186,12 @@ fn reads(nodes: &Nodes) {
         let is_seen = succeeded.iter().any(|called| is_instance(called, path));
         (item["get"]["tags"][0] != "internal" && !is_seen).then_some(id)
     });
-    // These need an OpenID Connect provider, an ACME server, a second node and a scheduler. Their schemas are
-    // also those of lists.
+    // These need an OpenID Connect provider, an ACME server, a reboot, a second node and a scheduler. Their
+    // schemas are also those of lists.
     let expected = [
         "InspectProvider",
         "InspectCertificateResource",
+        "InspectNodeRolloutResource",
         "InspectReservationResource",
         "InspectVolumeMoveResource",
         "InspectVolumeStandbyResource",
