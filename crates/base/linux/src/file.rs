@@ -6,8 +6,8 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Atomically replaces a file by writing a sibling with the extension `tmp` and renaming it. Does not call
-/// `fsync`. Calls that use the same sibling must not overlap.
+/// Atomically replaces a file by writing a sibling with the suffix `.tmp` and renaming it. Does not call
+/// `fsync`. Calls for the same path must not overlap.
 ///
 /// # Errors
 ///
@@ -36,8 +36,13 @@ pub fn replace_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn replace_with(path: &Path, mode: u32, write: impl Fn(&mut File) -> io::Result<()>) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    let mut file = File::options().create(true).write(true).truncate(true).mode(mode).open(&temporary)?;
+    let temporary = path.with_added_extension("tmp");
+    let create = || File::options().create_new(true).write(true).mode(mode).open(&temporary);
+    // A leftover file may have another mode, or be a symbolic link.
+    let mut file = match create() {
+        Err(_) if std::fs::remove_file(&temporary).is_ok() => create()?,
+        created => created?,
+    };
     let replaced = write(&mut file).and_then(|()| std::fs::rename(&temporary, path));
     replaced.inspect_err(|_| drop(std::fs::remove_file(&temporary)))
 }
@@ -52,4 +57,27 @@ pub fn start_writeback(file: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: the descriptor is open during the borrow, and the call takes no pointer.
     let result = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_leftover_temporary_file_gives_the_new_file_neither_its_mode_nor_its_target() {
+        let dir = tempfile::tempdir().unwrap();
+        let [key, temporary, other] = ["a.key", "a.key.tmp", "a.tmp"].map(|name| dir.path().join(name));
+        fs::write(&other, "other").unwrap();
+        fs::set_permissions(&other, fs::Permissions::from_mode(0o644)).unwrap();
+        for link in [fs::hard_link::<&Path, &Path>, std::os::unix::fs::symlink::<&Path, &Path>] {
+            link(&other, &temporary).unwrap();
+            replace_private(&key, b"secret").unwrap();
+            assert_eq!(fs::symlink_metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
+            assert_eq!(fs::read(&key).unwrap(), b"secret");
+            assert_eq!(fs::read(&other).unwrap(), b"other");
+            assert!(!temporary.exists());
+        }
+    }
 }

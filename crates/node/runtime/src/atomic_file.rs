@@ -11,7 +11,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 ///
 /// Fails if the file or its temporary sibling cannot be written or renamed.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
+    let temporary = path.with_added_extension("tmp");
     fs::write(&temporary, bytes)?;
     // ext4 flushes the new file immediately when a rename replaces an existing one (ext4(5), auto_da_alloc).
     // RENAME_EXCHANGE avoids that cost.
@@ -29,7 +29,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 ///
 /// Fails if the temporary sibling cannot be written.
 pub fn reserve(path: &Path) -> io::Result<()> {
-    fs::write(path.with_extension("tmp"), b"\n")
+    fs::write(path.with_added_extension("tmp"), b"\n")
 }
 
 #[cfg(test)]

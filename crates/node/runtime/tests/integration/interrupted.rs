@@ -173,7 +173,7 @@ fn a_start_that_cannot_remember_it_starts_nothing() {
     let id = sandbox.id.clone();
     assert!(sandbox.create().status.success());
     // Simulate a full disk by making the state file unwritable.
-    let obstacle = sandbox.root().join(&id).join("state.tmp");
+    let obstacle = sandbox.root().join(&id).join("state.json.tmp");
     fs::create_dir(&obstacle).unwrap();
     let refused = sandbox.output(&["start", &id]);
     assert!(text(&refused.stderr).contains("state.json"), "{}", text(&refused.stderr));
