@@ -219,7 +219,7 @@ struct Arguments {
 
 fn parse(args: &[String]) -> Result<Arguments, SettingsError> {
     let arguments = Arguments::from_arg_matches(&settings::parse(&command(), args)?)?;
-    arguments.registry.check().map(|()| arguments)
+    arguments.registry.check().map(|()| arguments).map_err(SettingsError::Registry)
 }
 
 /// Runs `gantry registry` until SIGTERM or SIGINT. The exit code is 2 for invalid flags and 1 for other

@@ -28,12 +28,13 @@ use gantry_engine::config::BUILTIN_RUNTIME_NAMES;
 use gantry_model::container::{CgroupNamespace, IpcMode, Seccomp, Ulimit};
 use gantry_model::overlay::Subnet;
 use gantry_model::service::GenericResource;
+use gantry_monitoring::job_trace::Target;
 use gantry_network::{AddressPool, FirewallMode, LinkRate};
 use gantry_plugin::PluginsConfig;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
-use value::one_of;
+use value::{Redacted, one_of};
 
 /// A value that its parser can turn off. The alias keeps clap from treating the flag as optional.
 type Maybe<T> = Option<T>;
@@ -104,18 +105,18 @@ pub struct Settings {
     pub metrics_addr: Option<SocketAddr>,
     /// Send logs and traces to the OpenTelemetry collector at this URL, using OTLP over HTTP with JSON
     /// encoding
-    #[arg(long, value_name = "URL", value_parser = value::http_url)]
+    #[arg(long, value_name = "URL", value_parser = Redacted(value::http_url))]
     pub otlp_endpoint: Option<String>,
     /// Send alerts to this webhook URL in Alertmanager format
-    #[arg(long = "alert-webhook", value_name = "URL", value_parser = value::http_url)]
+    #[arg(long = "alert-webhook", value_name = "URL", value_parser = Redacted(value::http_url))]
     pub alert_webhooks: Vec<String>,
     /// Path to a file of alert rules and thresholds, reloaded on change (docs/guides/alerts.md)
     #[arg(long, value_name = "FILE")]
     pub alert_rules: Option<PathBuf>,
     /// If this node is a manager, write job events to this destination. Specify the path of a JSON Lines file
     /// or a postgres:// URL (docs/guides/jobs.md)
-    #[arg(long, value_name = "FILE|URL")]
-    pub job_trace: Option<gantry_monitoring::job_trace::Target>,
+    #[arg(long, value_name = "FILE|URL", value_parser = Redacted(str::parse::<Target>))]
+    pub job_trace: Option<Target>,
     /// Address and port on which to serve the dashboard (see also `gantry dashboard`)
     #[arg(long, value_name = "ADDRESS")]
     pub dashboard_listen: Option<SocketAddr>,
@@ -290,7 +291,7 @@ pub struct Settings {
     pub acme_email: Option<String>,
     /// ACME directory URL. If the ACME server uses a private CA, add the CA certificate to the certificate
     /// directory (see --certs-dir) [default: Let's Encrypt]
-    #[arg(long, value_name = "URL", value_parser = value::https_url, hide_default_value = true)]
+    #[arg(long, value_name = "URL", value_parser = Redacted(value::https_url), hide_default_value = true)]
     #[arg(default_value = "https://acme-v02.api.letsencrypt.org/directory")]
     pub acme_server: String,
     #[command(flatten)]

@@ -34,13 +34,19 @@ pub struct Retention {
 }
 
 impl Retention {
+    /// Returns the policy with these limits, or `None` if there is neither, which keeps all manifests.
+    pub fn new(age: Option<Duration>, newest: Option<usize>) -> Option<Self> {
+        (age.is_some() || newest.is_some())
+            .then(|| Self { age: age.unwrap_or_default(), newest: newest.unwrap_or_default() })
+    }
+
     fn is_young(&self, time: SystemTime) -> bool {
         SystemTime::now().checked_sub(self.age).is_none_or(|cutoff| time > cutoff)
     }
 }
 
 /// The result of a garbage collection run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct GcReport {
     /// Number of untagged manifests removed.
     pub manifests: u64,

@@ -32,32 +32,22 @@ const MAX_REQUEST_SIZE: u64 = 4096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Garbage collection options. A field that is `None` defaults to the registry's configured value.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
 struct GcRequest {
+    /// How long to keep untagged images before removing them, such as 30d, 12h or 0s
+    #[arg(long, value_name = "AGE", value_parser = value::duration)]
+    keep_untagged: Option<Duration>,
+    /// Keep this many untagged images per repository, regardless of age
+    #[arg(long, value_name = "NUMBER")]
+    keep_last: Option<usize>,
+    /// Do not remove content that was pushed less than AGE ago [default: 6h if the registry is running,
+    /// otherwise 0s]
+    #[arg(long, value_name = "AGE", value_parser = value::duration)]
     grace: Option<Duration>,
-    untagged: Option<(Duration, usize)>,
 }
 
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum GcResponse {
-    Done {
-        manifests: u64,
-        blobs: u64,
-        bytes: u64,
-        spared: u64,
-        repositories: u64,
-        #[serde(default)]
-        uploads: u64,
-    },
-    Failed(String),
-}
-
-impl From<GcReport> for GcResponse {
-    fn from(done: GcReport) -> Self {
-        let GcReport { manifests, blobs, bytes, spared, repositories, uploads } = done;
-        GcResponse::Done { manifests, blobs, bytes, spared, repositories, uploads }
-    }
-}
+/// The report, or the reason that the collection failed.
+type GcResponse = Result<GcReport, String>;
 
 /// Returns a path to the control socket of the form `/proc/self/fd/N/...`, because the real path may exceed
 /// the length limit for Unix socket paths.
@@ -106,11 +96,11 @@ async fn serve(registry: &Arc<Registry>, retention: Option<Retention>, mut strea
         return;
     }
     let answer = match serde_json::from_str::<GcRequest>(&line) {
-        Err(error) => GcResponse::Failed(format!("invalid request: {error}")),
-        Ok(order) => {
+        Err(error) => Err(format!("invalid request: {error}")),
+        Ok(request) => {
             let registry = Arc::clone(registry);
-            let work = gantry_task::spawn_blocking(move || order.execute(&registry, retention));
-            work.await.unwrap_or_else(|_| GcResponse::Failed("garbage collection was interrupted".to_owned()))
+            let work = gantry_task::spawn_blocking(move || request.execute(&registry, retention));
+            work.await.unwrap_or_else(|_| Err("garbage collection was interrupted".to_owned()))
         }
     };
     let text = serde_json::to_string(&answer).unwrap_or_default() + "\n";
@@ -120,12 +110,9 @@ async fn serve(registry: &Arc<Registry>, retention: Option<Retention>, mut strea
 
 impl GcRequest {
     fn execute(&self, registry: &Registry, retention: Option<Retention>) -> GcResponse {
-        let untagged = self.untagged.map(|(age, newest)| Retention { age, newest }).or(retention);
+        let untagged = Retention::new(self.keep_untagged, self.keep_last).or(retention);
         let grace = self.grace.unwrap_or(gantry_registry::Options::default().blob_grace);
-        match registry.collect_by(grace, untagged) {
-            Ok(done) => done.into(),
-            Err(error) => GcResponse::Failed(chain(&error)),
-        }
+        registry.collect_by(grace, untagged).map_err(|error| chain(&error))
     }
 }
 
@@ -146,14 +133,15 @@ enum GcError {
 
 /// Asks the registry that is serving `dir` to run garbage collection. If no registry is running, locks the
 /// directory and runs garbage collection in this process.
-fn collect(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
+fn collect(dir: &Path, request: GcRequest) -> Result<GcResponse, GcError> {
     let shown = || dir.to_path_buf();
     let opened = std::fs::File::open(dir).map_err(|error| GcError::Dir(shown(), error))?;
     let asked = |error| GcError::Ask(shown(), error);
     match std::os::unix::net::UnixStream::connect(socket_in(&opened)) {
         Ok(mut stream) => {
-            let order = serde_json::to_string(&order).map_err(|error| GcError::Response(shown(), error))?;
-            stream.write_all(format!("{order}\n").as_bytes()).map_err(asked)?;
+            let request =
+                serde_json::to_string(&request).map_err(|error| GcError::Response(shown(), error))?;
+            stream.write_all(format!("{request}\n").as_bytes()).map_err(asked)?;
             let mut line = String::new();
             BufReader::new(stream).read_line(&mut line).map_err(asked)?;
             serde_json::from_str(&line).map_err(|error| GcError::Response(shown(), error))
@@ -164,13 +152,13 @@ fn collect(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
                 std::io::ErrorKind::NotFound | std::io::ErrorKind::ConnectionRefused
             ) =>
         {
-            collect_here(dir, order)
+            collect_here(dir, request)
         }
         Err(error) => Err(asked(error)),
     }
 }
 
-fn collect_here(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
+fn collect_here(dir: &Path, request: GcRequest) -> Result<GcResponse, GcError> {
     let _lock = DataLock::claim(dir)?;
     let failed = |error| GcError::Dir(dir.to_path_buf(), error);
     let bucket = match std::fs::read_to_string(dir.join(STORAGE_FILE)) {
@@ -185,7 +173,8 @@ fn collect_here(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
         super::open(dir, RegistryConfig { bucket, ..RegistryConfig::default() })?
     };
     // No push can be in progress, so the grace period defaults to zero.
-    let answer = GcRequest { grace: Some(order.grace.unwrap_or_default()), ..order }.execute(&registry, None);
+    let answer =
+        GcRequest { grace: Some(request.grace.unwrap_or_default()), ..request }.execute(&registry, None);
     // If closing fails, the bucket lease expires on its own.
     let _released = registry.close();
     runtime.shutdown_background();
@@ -194,11 +183,9 @@ fn collect_here(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
 
 /// Records the storage location in the registry directory, for offline garbage collection.
 pub(super) fn record_storage(dir: &Path, bucket: Option<&Address>) -> std::io::Result<()> {
-    let (path, draft) = (dir.join(STORAGE_FILE), dir.join("tmp").join(STORAGE_FILE));
+    let path = dir.join(STORAGE_FILE);
     match bucket {
-        Some(address) => {
-            std::fs::write(&draft, address.as_str()).and_then(|()| std::fs::rename(&draft, path))
-        }
+        Some(address) => gantry_linux::file::replace_durably(&path, address.as_str().as_bytes()),
         None if path.exists() => std::fs::remove_file(path),
         None => Ok(()),
     }
@@ -216,39 +203,28 @@ Examples:
   gantry registry gc --data /srv/registry --keep-untagged 30d")
 }
 
-#[derive(Args)]
+#[derive(Debug, Args)]
 struct Arguments {
     /// Registry data directory. The command needs this directory even if images are stored in S3. If the
     /// registry is embedded in a daemon, specify `<data-root>/registry`
     #[arg(long, value_name = "DIR", default_value = super::DEFAULT_DATA_DIR)]
     data: PathBuf,
-    /// How long to keep untagged images before removing them, such as 30d, 12h or 0s
-    #[arg(long, value_name = "AGE", value_parser = value::duration)]
-    keep_untagged: Option<Duration>,
-    /// Keep this many untagged images per repository, regardless of age
-    #[arg(long, value_name = "NUMBER")]
-    keep_last: Option<usize>,
-    /// Do not remove content that was pushed less than AGE ago [default: 6h if the registry is running,
-    /// otherwise 0s]
-    #[arg(long, value_name = "AGE", value_parser = value::duration)]
-    grace: Option<Duration>,
+    #[command(flatten)]
+    request: GcRequest,
 }
 
-fn parse(args: &[String]) -> Result<(PathBuf, GcRequest), SettingsError> {
-    let Arguments { data, keep_untagged: age, keep_last: count, grace } =
-        Arguments::from_arg_matches(&settings::parse(&command(), args)?)?;
-    let untagged = (age.is_some() || count.is_some()).then(|| (age.unwrap_or_default(), count.unwrap_or(0)));
-    Ok((data, GcRequest { grace, untagged }))
+fn parse(args: &[String]) -> Result<Arguments, SettingsError> {
+    Ok(Arguments::from_arg_matches(&settings::parse(&command(), args)?)?)
 }
 
 /// Runs `gantry registry gc`.
 pub(super) fn main(args: &[String]) -> ExitCode {
-    let (dir, order) = match parse(args) {
+    let Arguments { data, request } = match parse(args) {
         Ok(parsed) => parsed,
         Err(error) => return error.report("gantry registry gc"),
     };
-    match collect(&dir, order) {
-        Ok(GcResponse::Done { manifests, blobs, bytes, spared, repositories, uploads }) => {
+    match collect(&data, request).unwrap_or_else(|error| Err(chain(&error))) {
+        Ok(GcReport { manifests, blobs, bytes, spared, repositories, uploads }) => {
             let size = human_size(bytes);
             println!(
                 "Removed {manifests} manifest(s), {blobs} blob(s) ({size}), {repositories} empty repo(s)"
@@ -261,12 +237,8 @@ pub(super) fn main(args: &[String]) -> ExitCode {
             }
             ExitCode::SUCCESS
         }
-        Ok(GcResponse::Failed(reason)) => {
+        Err(reason) => {
             eprintln!("gantry registry gc: {reason}");
-            ExitCode::FAILURE
-        }
-        Err(error) => {
-            eprintln!("gantry registry gc: {}", chain(&error));
             ExitCode::FAILURE
         }
     }
@@ -285,18 +257,11 @@ mod tests {
         content.put(b"loose").unwrap();
         let stop = CancellationToken::new();
         listen(Arc::clone(&registry), &path, None, stop.clone()).unwrap();
-        let ask = |order: GcRequest| {
+        let ask = |request: GcRequest| {
             let path = path.clone();
-            tokio::task::spawn_blocking(move || collect(&path, order).unwrap())
+            tokio::task::spawn_blocking(move || collect(&path, request).unwrap())
         };
-        let done = |blobs, bytes| GcResponse::Done {
-            manifests: 0,
-            blobs,
-            bytes,
-            spared: 0,
-            repositories: 0,
-            uploads: 0,
-        };
+        let done = |blobs, bytes| Ok(GcReport { blobs, bytes, ..GcReport::default() });
         assert_eq!(ask(GcRequest::default()).await.unwrap(), done(1, 5));
         content.put(b"again").unwrap();
         stop.cancel();
@@ -311,9 +276,11 @@ mod tests {
     #[test]
     fn the_retention_is_read_from_flags() {
         let args = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let (data, order) = parse(&args("--data /d --keep-untagged=30d --keep-last 2")).unwrap();
+        let Arguments { data, request } =
+            parse(&args("--data /d --keep-untagged=30d --keep-last 2")).unwrap();
         let month = Duration::from_secs(30 * 24 * 3600);
-        assert_eq!((data, order), ("/d".into(), GcRequest { grace: None, untagged: Some((month, 2)) }));
+        let expected = GcRequest { keep_untagged: Some(month), keep_last: Some(2), grace: None };
+        assert_eq!((data, request), ("/d".into(), expected));
         let refused = parse(&args("--keep-untagged soon")).unwrap_err().to_string();
         assert!(refused.contains("'soon' for '--keep-untagged"), "{refused}");
         assert!(parse(&args("now")).is_err());

@@ -1,7 +1,7 @@
 //! Settings for ACME DNS-01 challenges. They hold the path of the TSIG key, never the key.
 
 use super::SettingsError;
-use super::error::require;
+use super::error::Conflict;
 use super::value::{self, Expected};
 use gantry_controllers::acme::dns::{DnsSolver, PORT, Provider, check_key_file};
 use std::net::SocketAddr;
@@ -37,10 +37,10 @@ impl AcmeDnsSettings {
     pub(super) fn check(&self, has_email: bool) -> Result<(), SettingsError> {
         match (&self.acme_dns_server, &self.acme_dns_key_file, &self.acme_dns_hook) {
             (None, None, None) if self.acme_dns_resolvers.is_empty() => Ok(()),
-            _ if !has_email => require(false, "the acme-dns-* settings require acme-email"),
+            _ if !has_email => Err(Conflict("the acme-dns-* settings require acme-email").into()),
             (Some(_), Some(key_file), None) => Ok(check_key_file(key_file)?),
             (None, None, Some(_)) => Ok(()),
-            _ => require(false, "set either acme-dns-server and acme-dns-key-file, or acme-dns-hook"),
+            _ => Err(Conflict("set either acme-dns-server and acme-dns-key-file, or acme-dns-hook").into()),
         }
     }
 

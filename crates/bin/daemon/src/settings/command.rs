@@ -1,7 +1,6 @@
 //! The command line of `gantry daemon`.
 
 use super::{Settings, SettingsError, dockerd, embedded_registry, file, value};
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use std::any::TypeId;
 use std::path::PathBuf;
@@ -56,15 +55,7 @@ pub(crate) fn customize(command: Command) -> Command {
 
 /// Parses arguments, which do not include the program's name.
 pub(crate) fn parse(command: &Command, args: &[String]) -> Result<ArgMatches, clap::Error> {
-    command.clone().no_binary_name(true).try_get_matches_from(args).map_err(|mut error| {
-        let flag = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
-        // The values of these flags can contain credentials.
-        let is_sensitive = ["URL>", "s3://", "<HOST[/PATH]>"].iter().any(|name| flag.contains(name));
-        if is_sensitive && error.kind() == ErrorKind::ValueValidation {
-            error.insert(ContextKind::InvalidValue, ContextValue::String("…".to_owned()));
-        }
-        error
-    })
+    command.clone().no_binary_name(true).try_get_matches_from(args)
 }
 
 /// Parses the command line and the configuration file. The file is the one given by `--config-file`, or else

@@ -1,7 +1,7 @@
 //! Settings of the built-in registry: listen address, storage, caching, replication and authentication.
 
-use super::SettingsError;
-use super::value::{self, Expected};
+use super::error::{Conflict, require};
+use super::value::{self, Expected, Redacted};
 use gantry_registry::{Remote, Retention, Role};
 use gantry_s3::Address;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ pub struct EmbeddedRegistrySettings {
     pub listen: Option<SocketAddr>,
     /// Store the registry's images in S3. Credentials are read from the standard AWS sources. To use an
     /// S3-compatible server, append ?endpoint=URL&region=NAME&ca=FILE to the location
-    #[arg(long, value_name = "s3://BUCKET/PREFIX", value_parser = Address::parse)]
+    #[arg(long, value_name = "s3://BUCKET/PREFIX", value_parser = Redacted(Address::parse))]
     pub storage: Option<Address>,
     /// Serve blobs through the registry instead of redirecting to presigned S3 URLs
     #[arg(long)]
@@ -31,13 +31,13 @@ pub struct EmbeddedRegistrySettings {
     #[arg(long)]
     read_only: bool,
     /// Run the registry as a pull-through cache of this upstream registry
-    #[arg(long, value_name = "HOST[/PATH]", value_parser = remote)]
+    #[arg(long, value_name = "HOST[/PATH]", value_parser = Redacted(remote))]
     cache_of: Option<Remote>,
     /// How long a pull-through cache keeps an image after its last pull [default: 30d]
     #[arg(long, value_name = "AGE", value_parser = value::duration)]
     keep_unused: Option<Duration>,
     /// Replicate all images to this remote registry, including later pushes and deletions
-    #[arg(long, value_name = "HOST[/PATH]", value_parser = remote)]
+    #[arg(long, value_name = "HOST[/PATH]", value_parser = Redacted(remote))]
     replicate_to: Vec<Remote>,
     /// Path to a file of credentials for upstream and replica registries. The file uses the config.json
     /// format that `docker login` writes
@@ -77,23 +77,24 @@ pub struct EmbeddedRegistrySettings {
 
 impl EmbeddedRegistrySettings {
     /// Rejects incomplete or conflicting settings.
-    pub(crate) fn check(&self) -> Result<(), SettingsError> {
-        let check =
-            |condition, message| if condition { Ok(()) } else { Err(SettingsError::Registry(message)) };
-        check(self.tls_cert.is_some() == self.tls_key.is_some(), "set --tls-cert and --tls-key together")?;
+    pub(crate) fn check(&self) -> Result<(), Conflict> {
+        require(self.tls_cert.is_some() == self.tls_key.is_some(), "set --tls-cert and --tls-key together")?;
         let uses_tokens = self.auth_token_certificate.is_some();
         let token = [&self.auth_token_realm, &self.auth_token_service, &self.auth_token_issuer];
-        check(
+        require(
             token.iter().all(|it| it.is_some() == uses_tokens),
             "token authentication requires all of --auth-token-realm, --auth-token-service, \
              --auth-token-issuer and --auth-token-certificate",
         )?;
-        check(!uses_tokens || self.htpasswd.is_none(), "set either --htpasswd or --auth-token-*, not both")?;
+        require(
+            !uses_tokens || self.htpasswd.is_none(),
+            "set either --htpasswd or --auth-token-*, not both",
+        )?;
         let is_cache = self.cache_of.is_some();
         let roles = u8::from(self.read_only) + u8::from(is_cache) + u8::from(!self.replicate_to.is_empty());
-        check(roles <= 1, "--read-only, --cache-of and --replicate-to are mutually exclusive")?;
-        check(is_cache || self.keep_unused.is_none(), "--keep-unused needs --cache-of")?;
-        check(
+        require(roles <= 1, "--read-only, --cache-of and --replicate-to are mutually exclusive")?;
+        require(is_cache || self.keep_unused.is_none(), "--keep-unused needs --cache-of")?;
+        require(
             !is_cache || self.retention().is_none(),
             "--keep-untagged and --keep-last cannot be used with --cache-of. To control how long a \
              pull-through cache keeps images, use --keep-unused instead",
@@ -102,8 +103,7 @@ impl EmbeddedRegistrySettings {
 
     /// Returns the retention policy for untagged images, or `None` to keep them all.
     pub fn retention(&self) -> Option<Retention> {
-        let (age, newest) = (self.keep_untagged.unwrap_or_default(), self.keep_last.unwrap_or_default());
-        (self.keep_untagged.is_some() || self.keep_last.is_some()).then_some(Retention { age, newest })
+        Retention::new(self.keep_untagged, self.keep_last)
     }
 
     /// Returns the registry's role: origin, read-only or pull-through cache.

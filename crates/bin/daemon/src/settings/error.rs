@@ -14,11 +14,11 @@ pub enum SettingsError {
     #[error("invalid value {1:?} for --{0}")]
     BadValue(String, String, #[source] Expected),
     /// Settings are incomplete, or conflict with each other.
-    #[error("{0}")]
-    Conflict(&'static str),
+    #[error(transparent)]
+    Conflict(#[from] Conflict),
     /// The registry's settings are incomplete, or conflict with each other.
     #[error("invalid registry settings: {0} (the daemon's flags start with --registry-)")]
-    Registry(&'static str),
+    Registry(Conflict),
     /// A file cannot be read. The first field is its purpose, such as `configuration file`.
     #[error("failed to read {0} {path}", path = .1.display())]
     ReadFile(&'static str, PathBuf, #[source] std::io::Error),
@@ -67,7 +67,12 @@ impl SettingsError {
     }
 }
 
+/// The reason that settings are incomplete, or conflict with each other.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Conflict(pub(super) &'static str);
+
 /// Fails with `message` unless `condition` holds.
-pub(super) fn require(condition: bool, message: &'static str) -> Result<(), SettingsError> {
-    if condition { Ok(()) } else { Err(SettingsError::Conflict(message)) }
+pub(super) fn require(condition: bool, message: &'static str) -> Result<(), Conflict> {
+    if condition { Ok(()) } else { Err(Conflict(message)) }
 }

@@ -1,7 +1,7 @@
 //! Settings for self-forming clusters, node pools, and cluster-wide upgrades and reboots.
 
 use super::SettingsError;
-use super::error::require;
+use super::error::{Conflict, require};
 use super::value::{self, Expected, one_of};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -66,10 +66,7 @@ impl FleetSettings {
         let path = match (&self.cluster_secret_file, &self.cluster_peers[..], self.cluster_managers) {
             (None, [], None) => return Ok(None),
             (Some(path), [_, ..], Some(_)) => path,
-            _ => {
-                let message = "set cluster-secret-file, cluster-peers and cluster-managers together";
-                return Err(SettingsError::Conflict(message));
-            }
+            _ => Err(Conflict("set cluster-secret-file, cluster-peers and cluster-managers together"))?,
         };
         require(
             !self.has_fixed_peers() || self.cluster_managers <= Some(self.cluster_peers.len()),

@@ -13,7 +13,7 @@ const KEYS: &str = "the key enabled, high, low, warn, interval, min-age, scratch
 /// Applies the options in order.
 pub(super) fn apply(gc: &mut GcSettings, options: &[(String, String)]) -> Result<(), SettingsError> {
     options.iter().try_for_each(|(key, value)| set(gc, key, value).map_err(in_option("gc", key, value)))?;
-    require(gc.low <= gc.high, "the gc threshold `low` must be no greater than the threshold `high`")
+    Ok(require(gc.low <= gc.high, "the gc threshold `low` must be no greater than the threshold `high`")?)
 }
 
 fn set(gc: &mut GcSettings, key: &str, value: &str) -> Result<(), Expected> {

@@ -1,7 +1,7 @@
 //! Registry client settings: insecure registries, certificates, mirrors, proxies and the signature policy.
 
 use super::SettingsError;
-use super::value::{self, Expected};
+use super::value::{self, Expected, Redacted};
 use gantry_http_client::{Config, InsecureHosts, Proxies};
 use gantry_images::signature::Policy;
 use gantry_images::{Mirror, Registries};
@@ -15,7 +15,7 @@ pub struct RegistryAccess {
     #[arg(long = "insecure-registry", value_name = "HOST|CIDR", help_heading = "Registries")]
     pub insecure_registries: Vec<String>,
     /// URL of a Docker Hub mirror
-    #[arg(long = "registry-mirror", value_name = "URL", value_parser = mirror)]
+    #[arg(long = "registry-mirror", value_name = "URL", value_parser = Redacted(mirror))]
     pub registry_mirrors: Vec<Mirror>,
     /// Get the credentials for tasks' pulls from a registry from the program docker-credential-NAME
     #[arg(long = "credential-helper", value_name = "HOST=NAME", value_parser = credential_helper)]

@@ -113,8 +113,9 @@ impl Settings {
             "each kind of --node-generic-resource must have either a single count (such as gpu=2) or distinct \
              names (such as gpu=a and gpu=b)",
         )?;
-        self.own_registry.check()?;
+        self.own_registry.check().map_err(SettingsError::Registry)?;
         self.acme_dns.check(self.acme_email.is_some())?;
+        // For `--validate`. The contents are read again where they are used, and the settings hold no secret.
         self.fleet.secret()?;
         self.alert_rules.as_deref().map(gantry_monitoring::alerts::rules::read).transpose()?;
         let name = &self.default_runtime;

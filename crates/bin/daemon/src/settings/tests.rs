@@ -211,6 +211,8 @@ fn invalid_values_are_refused() {
         "--registry-htpasswd=",
         "--signature-policy=",
         "--tlsverify=",
+        "--registry-anonymous-pull=",
+        "--allow-cloud-metadata=",
     ] {
         let error = run(&[flag]).unwrap_err().to_string();
         assert!(error.contains(flag.split('=').next().unwrap()), "{flag}: {error}");
@@ -225,7 +227,11 @@ fn credentials_appear_in_no_error_or_debug_output() {
         "--registry-storage=s3://anna:geheim@b",
         "--registry-cache-of=anna:geheim@b.example",
         "--job-trace=host=b PASSWORD=geheim",
+        "--registry-replicate-to=anna:geheim@b.example",
+        "--registry-mirror=anna:geheim@b.example/path",
         "--alert-webhook=hooks.example/geheim",
+        "--otlp-endpoint=anna:geheim@b.example",
+        "--acme-server=http://anna:geheim@b.example",
     ] {
         assert!(!gantry_model::error::chain(&run(&[flag]).unwrap_err()).contains("geheim"), "{flag}");
     }

@@ -2,10 +2,13 @@
 
 use super::{Host, SettingsError};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::error::{ContextKind, ContextValue};
+use clap::{Arg, Command};
 use gantry_model::container::{Seccomp, Ulimit};
 use gantry_model::overlay::Subnet;
 use gantry_model::service::GenericResource;
 use gantry_network::{AddressPool, FirewallMode, LinkRate};
+use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -20,6 +23,21 @@ pub(super) const FIREWALL_MODES: [(&str, FirewallMode); 3] = [
     ("bypass", FirewallMode::Bypass),
     ("unmanaged", FirewallMode::Unmanaged),
 ];
+
+/// A parser for a value that can contain credentials. Its errors do not repeat the value.
+#[derive(Clone)]
+pub(super) struct Redacted<P>(pub P);
+
+impl<P: TypedValueParser> TypedValueParser for Redacted<P> {
+    type Value = P::Value;
+
+    fn parse_ref(&self, command: &Command, arg: Option<&Arg>, text: &OsStr) -> Result<P::Value, clap::Error> {
+        self.0.parse_ref(command, arg, text).map_err(|mut error| {
+            error.insert(ContextKind::InvalidValue, ContextValue::String("…".to_owned()));
+            error
+        })
+    }
+}
 
 /// Names the option in the error of one of these parsers.
 pub(crate) fn in_option(
@@ -46,7 +64,7 @@ pub(super) fn checked(value: &str, is_valid: bool, expected: &'static str) -> Re
 
 pub(crate) fn boolean(value: &str) -> Result<bool, Expected> {
     match value {
-        "" | "true" | "1" => Ok(true),
+        "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
         _ => Err(Expected("true or false")),
     }
