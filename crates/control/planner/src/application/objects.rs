@@ -234,11 +234,9 @@ impl Claim {
             Self::Adopt(ObjectRef::Config(id)) => {
                 state.config(id).map(|it| Object::Config(Box::new(Config::clone(it))))
             }
-            Self::Use(ObjectRef::Secret(id))
-                if let Some(it) =
-                    state.secret(id).filter(|it| it.generated && !volumes.is_subset(&it.volumes)) =>
-            {
-                Some(Object::Secret(Box::new(Secret { application: None, ..Secret::clone(it) })))
+            Self::Use(ObjectRef::Secret(id)) if let Some(secret) = state.secret(id) => {
+                let mut secret = Box::new(Secret::clone(secret));
+                return Ok(record(&mut secret, volumes).then(|| Change::replace(Object::Secret(secret))));
             }
             Self::Use(object) if state.version_of(object).is_some() => return Ok(None),
             Self::Adopt(_) | Self::Use(_) => None,
@@ -246,7 +244,7 @@ impl Claim {
         let owner = match &mut object {
             Some(Object::Network(network)) => &mut network.application,
             Some(Object::Secret(secret)) => {
-                secret.volumes.extend(volumes.iter().filter(|_| secret.generated).cloned());
+                record(secret, volumes);
                 &mut secret.application
             }
             Some(Object::Config(config)) => &mut config.application,
@@ -257,6 +255,13 @@ impl Claim {
         }
         Ok(object.map(if matches!(self, Self::Create(_)) { Change::create } else { Change::replace }))
     }
+}
+
+/// Adds `volumes` to those that a generated secret knows. Returns whether that changed the secret.
+fn record(secret: &mut Secret, volumes: &BTreeSet<String>) -> bool {
+    let known = secret.volumes.len();
+    secret.volumes.extend(volumes.iter().filter(|_| secret.generated).cloned());
+    secret.volumes.len() != known
 }
 
 fn validated(state: &State, mut object: Object, now: Timestamp) -> Result<Object, ValidationError> {
