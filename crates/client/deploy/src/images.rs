@@ -40,6 +40,8 @@ pub struct ImageOptions {
     pub needs_tags: bool,
     /// Whether a service keeps its deployed image, even if the tag on this node has moved on.
     pub keeps_deployed: bool,
+    /// The project directory of a file from the dashboard, in which there is nothing to build.
+    pub empty_dir: Option<&'static str>,
 }
 
 /// Parses `--pull`. Returns `None` if the Compose file's policy applies.
@@ -275,11 +277,16 @@ async fn one(
         };
         return Ok(deployed.unwrap_or(found));
     }
-    if service.build.is_some() && !options.no_build {
+    if let Some(section) = service.build.as_ref().filter(|_| !options.no_build) {
         let wanted = options.build || policy == Some(PullPolicy::Build);
         if !wanted && let Some(found) = reuse(project, key, name, &service.platform, options, context).await?
         {
             return Ok(found);
+        }
+        let has_no_files = options.empty_dir.is_some_and(|dir| section.context.starts_with(dir));
+        if has_no_files && section.dockerfile_inline.is_empty() {
+            let reason = "the dashboard has no source code. Use an image, or deploy the application from Git";
+            return Err(Error::invalid(format!("services.{key}.build: {reason}")));
         }
         // A build finds the images of other services by their tags, which a deployed image does not get.
         let with_tags = ImageOptions { needs_tags: true, pull: options.pull.clone(), ..*options };

@@ -17,8 +17,6 @@ pub struct Source {
     pub origin: String,
 }
 
-/// The project directory of a file from the dashboard. It does not exist, so relative paths lead nowhere.
-pub(crate) const EDITOR_DIR: &str = "/run/gantry/dashboard";
 /// Compose file names that `gantry up` recognizes.
 const COMPOSE_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 

@@ -24,6 +24,9 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+/// The project directory of a file from the dashboard. It does not exist, so relative paths lead nowhere.
+const EDITOR_DIR: &str = "/run/gantry/dashboard";
+
 /// How to deploy a project. The defaults are those of `gantry up`.
 #[derive(Debug, Default)]
 pub struct Options {
@@ -83,11 +86,12 @@ pub struct Origin {
 /// Deploys a Compose file from the dashboard's editor. A service whose image name is unchanged keeps its
 /// image, so that an edit does not undo a rollback.
 pub async fn deploy_file(name: String, file: ComposeFile, dry_run: bool, context: &Context) -> Result<()> {
-    let dir = Path::new(source::EDITOR_DIR);
+    let dir = Path::new(EDITOR_DIR);
     let project = compose_file::read(load::request(dir, Some(name))?, &file, context).await?;
     project::check_data_is_durable(&project, dir)?;
     let origin = Origin { text: "dashboard".to_owned(), file: Some(file), ..Origin::default() };
-    let images = ImageOptions { keeps_deployed: true, ..ImageOptions::default() };
+    let images =
+        ImageOptions { keeps_deployed: true, empty_dir: Some(EDITOR_DIR), ..ImageOptions::default() };
     run(project, &Options { images, dry_run, ..Options::exact(origin) }, context).await
 }
 

@@ -23,10 +23,6 @@ pub async fn run(
     else {
         return Err(Error::invalid(format!("services.{key}: no build section")));
     };
-    if section.context.starts_with(crate::source::EDITOR_DIR) && section.dockerfile_inline.is_empty() {
-        let reason = "the dashboard has no source code. Use an image, or deploy the application from Git";
-        return Err(Error::invalid(format!("services.{key}.build: {reason}")));
-    }
     let (name, mut options) = (super::name(project, key), options(project, section));
     options.names.insert(0, name.clone());
     options.secrets =
