@@ -12,6 +12,9 @@ use gantry_compose::model::Condition;
 use gantry_deploy::{lifecycle, project, removal};
 use std::collections::BTreeSet;
 
+/// A container's service, and its exit code unless it is running.
+type State = (String, Option<i64>);
+
 /// Flags that stop the application when a container exits.
 #[derive(Debug, Default, Args)]
 #[group(skip)]
@@ -55,6 +58,34 @@ impl ExitCondition {
         removal::run(&project.name, removal::Options { services, ..Default::default() }, context).await
     }
 
+    /// Returns the containers that can decide the exit code, after a deployment that ended with `outcome`.
+    fn deciding(&self, project: &Project, outcome: &Result<()>, mut found: Vec<State>) -> Vec<State> {
+        let is_awaited = |name: &String| {
+            let mut others = project.services.values().filter_map(|other| other.depends_on.get(name));
+            others.any(|on| on.condition == Condition::Completed)
+        };
+        let have_all_started = project.services.keys().all(|key| found.iter().any(|it| it.0 == *key));
+        // A container with a port that exits before it listens fails the deployment even with code 0.
+        let is_early = |name: &String| {
+            let has_ports = project.services.get(name).is_some_and(|it| !it.ports.is_empty());
+            self.abort_on_container_exit && has_ports && have_all_started && !is_awaited(name)
+        };
+        let selected = self.exit_code_from.as_ref();
+        found.retain(|(name, code)| match (outcome, code) {
+            // Jobs that other services depend on are expected to exit.
+            (Ok(()), _) => selected == Some(name) || !is_awaited(name),
+            (Err(Error::Stream(_)), Some(0)) => selected.map_or_else(|| is_early(name), |it| it == name),
+            (Err(Error::Stream(_)), code) => code.is_some(),
+            // The deployment was refused, so any exit is from an earlier run.
+            (Err(_), _) => false,
+        });
+        // The order of exits that have already happened is unknown, so a success must not hide a failure.
+        if selected.is_none() && found.iter().any(|it| it.1.is_some_and(|code| code != 0)) {
+            found.retain(|it| it.1 != Some(0));
+        }
+        found
+    }
+
     /// Streams logs until the exit condition is met.
     ///
     /// `outcome` is the result of the deployment. A deployment can fail because a container exited with a
@@ -67,38 +98,13 @@ impl ExitCondition {
         lines: &logs::Arguments,
         context: &Context,
     ) -> Result<()> {
-        let is_awaited = |name: &String| {
-            let mut others = project.services.values().filter_map(|other| other.depends_on.get(name));
-            others.any(|on| on.condition == Condition::Completed)
-        };
         let mut found = newest(&project.name, &[], context).await.unwrap_or_default();
         found.retain(|end| project.services.contains_key(&end.service));
         let mut running: BTreeSet<String> =
             found.iter().filter(|end| end.is_running).map(|end| end.service.clone()).collect();
-        let have_all_started = project.services.keys().all(|key| found.iter().any(|it| it.service == *key));
-        let decides_exit_code = |name: &String| match &self.exit_code_from {
-            Some(wanted) => wanted == name,
-            None => {
-                let has_ports = project.services.get(name).is_some_and(|it| !it.ports.is_empty());
-                self.abort_on_container_exit && has_ports && have_all_started && !is_awaited(name)
-            }
-        };
-        match &outcome {
-            // Ignore jobs that other services depend on, since they are expected to exit.
-            Ok(()) => found.retain(|end| {
-                self.exit_code_from.as_ref() == Some(&end.service) || !is_awaited(&end.service)
-            }),
-            // A container with a port that exits before it listens fails the deployment even with code 0.
-            Err(Error::Stream(_)) => {
-                found.retain(|end| !end.is_running && (end.code != 0 || decides_exit_code(&end.service)))
-            }
-            // The deployment was refused, so any exit is from an earlier run.
-            Err(_) => found.clear(),
-        }
-        // The order of exits that have already happened is unknown, so a success must not hide a failure.
-        if self.exit_code_from.is_none() && found.iter().any(|it| !it.is_running && it.code != 0) {
-            found.retain(|it| it.is_running || it.code != 0);
-        }
+        let state = |it: &ContainerExit| (it.service.clone(), (!it.is_running).then_some(it.code));
+        let deciding = self.deciding(project, &outcome, found.iter().map(state).collect());
+        found.retain(|it| deciding.contains(&state(it)));
         if found.is_empty() {
             return outcome;
         }
@@ -127,5 +133,29 @@ impl ExitCondition {
         };
         let code = logs::until(&project.name, lines, end, context).await?;
         Error::exit(code.unwrap_or(1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_deciding_containers_depend_on_the_outcome_and_on_earlier_exits() {
+        let found = [("passed", Some(0)), ("failed", Some(3)), ("running", None)];
+        let found = found.map(|(name, code)| (name.to_owned(), code));
+        let services = found.iter().map(|it| (it.0.clone(), Default::default())).collect();
+        let project = Project { services, ..Project::default() };
+        let deciding = |selected: Option<&str>, outcome| {
+            let exit_code_from = selected.map(str::to_owned);
+            let condition = ExitCondition { exit_code_from, ..ExitCondition::default() };
+            Vec::from_iter(condition.deciding(&project, &outcome, found.to_vec()).into_iter().map(|it| it.0))
+        };
+        let failed = || Err(Error::Stream("a container exited".to_owned()));
+        assert_eq!(deciding(None, Ok(())), ["failed", "running"]);
+        assert_eq!(deciding(Some("passed"), Ok(())), ["passed", "failed", "running"]);
+        assert_eq!(deciding(None, failed()), ["failed"]);
+        assert_eq!(deciding(Some("passed"), failed()), ["passed", "failed"]);
+        assert_eq!(deciding(Some("passed"), Err(Error::invalid("refused"))), [""; 0]);
     }
 }
