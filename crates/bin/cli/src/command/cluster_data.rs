@@ -19,7 +19,7 @@ pub enum Secret {
     Inspect(KindArgs),
     /// List secrets
     #[command(visible_alias = "list")]
-    Ls(list::Arguments),
+    Ls(super::settings::FilteredListing),
     /// Remove one or more secrets
     #[command(visible_alias = "remove")]
     Rm(rm::Arguments),
@@ -34,7 +34,7 @@ pub enum Config {
     Inspect(KindArgs),
     /// List configs
     #[command(visible_alias = "list")]
-    Ls(list::Arguments),
+    Ls(super::settings::FilteredListing),
     /// Remove one or more configs
     #[command(visible_alias = "remove")]
     Rm(rm::Arguments),

@@ -25,7 +25,7 @@ pub enum Node {
     Inspect(crate::command::inspect::KindArgs),
     /// List nodes in the swarm
     #[command(visible_alias = "list")]
-    Ls(list::Arguments),
+    Ls(super::settings::FilteredListing),
     /// Manage node pools, which create and delete machines
     #[command(subcommand)]
     Pool(Box<pool::Pool>),

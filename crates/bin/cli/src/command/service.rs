@@ -8,11 +8,11 @@ pub mod hosts;
 pub mod inspect;
 pub mod list;
 pub mod logs;
-pub mod promotion;
 pub mod ps;
 pub mod rebalance;
 pub mod resolve;
 pub mod rm;
+pub mod rollout;
 pub mod scale;
 pub mod settings;
 pub mod tasks;
@@ -26,7 +26,7 @@ use clap::Subcommand;
 #[derive(Debug, Subcommand)]
 pub enum Service {
     /// Abort a blue-green or canary update and keep the old version
-    Abort(promotion::Arguments),
+    Abort(rollout::Arguments),
     /// Create a new service
     Create(Box<create::Arguments>),
     /// Execute a command in a service's container on any node
@@ -39,9 +39,9 @@ pub enum Service {
     Logs(logs::Arguments),
     /// List services
     #[command(visible_alias = "list")]
-    Ls(list::Arguments),
+    Ls(super::settings::FilteredListing),
     /// Promote the new version of a blue-green or canary update
-    Promote(promotion::Arguments),
+    Promote(rollout::Arguments),
     /// List the tasks of one or more services
     Ps(ps::Arguments),
     /// Spread the tasks of stateless services evenly over the nodes
@@ -50,7 +50,7 @@ pub enum Service {
     #[command(visible_alias = "remove")]
     Rm(rm::Arguments),
     /// Revert changes to a service's configuration
-    Rollback(promotion::Arguments),
+    Rollback(rollout::Arguments),
     /// Scale one or multiple replicated services
     Scale(scale::Arguments),
     /// Update a service
@@ -61,18 +61,18 @@ impl Service {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
-            Service::Abort(arguments) => promotion::abort(arguments, context).await,
+            Service::Abort(arguments) => rollout::abort(arguments, context).await,
             Service::Create(arguments) => create::run(*arguments, context).await,
             Service::Exec(arguments) => exec::run(arguments, context).await,
             Service::Hosts(arguments) => hosts::run(arguments, context).await,
             Service::Inspect(arguments) => inspect::run(arguments, context).await,
             Service::Logs(arguments) => logs::run(arguments, context).await,
             Service::Ls(arguments) => list::run(arguments, context).await,
-            Service::Promote(arguments) => promotion::promote(arguments, context).await,
+            Service::Promote(arguments) => rollout::promote(arguments, context).await,
             Service::Ps(arguments) => ps::run(arguments, context).await,
             Service::Rebalance(arguments) => rebalance::run(arguments, context).await,
             Service::Rm(arguments) => rm::run(arguments, context).await,
-            Service::Rollback(arguments) => promotion::rollback(arguments, context).await,
+            Service::Rollback(arguments) => rollout::rollback(arguments, context).await,
             Service::Scale(arguments) => scale::run(arguments, context).await,
             Service::Update(arguments) => update::run(*arguments, context).await,
         }

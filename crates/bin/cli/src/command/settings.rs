@@ -27,6 +27,20 @@ impl Listing {
     }
 }
 
+/// Flags of the `ls` commands of nodes, services, secrets and configs.
+#[derive(Debug, Args)]
+pub struct FilteredListing {
+    /// Filter output based on conditions provided
+    #[arg(short, long)]
+    pub filter: Vec<String>,
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long)]
+    pub format: Option<String>,
+    /// Only display IDs
+    #[arg(short, long)]
+    pub quiet: bool,
+}
+
 /// Applies command-line flags to `settings`. If a flag is given several times, its values are joined into a
 /// list. If a flag's value is empty, the corresponding setting is removed.
 pub fn merged(name: &str, mut settings: Settings, flags: &impl Serialize) -> NamedSettings {

@@ -2,31 +2,17 @@
 
 use crate::client::{Call, Query};
 use crate::command::cluster_data::Data;
+use crate::command::settings::FilteredListing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
-use clap::Args;
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// Arguments of `gantry secret ls` and `gantry config ls`.
-#[derive(Debug, Args)]
-pub struct Arguments {
-    /// Filter output based on conditions provided
-    #[arg(short, long)]
-    filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display IDs
-    #[arg(short, long)]
-    quiet: bool,
-}
-
 /// Lists secrets or configs.
-pub async fn run(arguments: Arguments, data: Data, context: &Context) -> Result<()> {
+pub async fn run(arguments: FilteredListing, data: Data, context: &Context) -> Result<()> {
     let query = Query::new().filters(&arguments.filter)?;
     let all: Value = context.client.json(Call::get(data.path()).query(query)).await?;
     let mut columns = vec![("ID", "ID"), ("NAME", "Name")];

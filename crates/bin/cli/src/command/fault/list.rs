@@ -2,6 +2,7 @@
 
 use super::warn;
 use crate::client::parse_filters;
+use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List, ListOptions};
@@ -19,12 +20,8 @@ pub struct Arguments {
     /// Filter by name, label or state (waiting, running, recovering, done, stopped)
     #[arg(short, long)]
     filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display names
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    listing: Listing,
 }
 
 /// Arguments of `ps`.
@@ -65,7 +62,7 @@ pub async fn faults(arguments: Arguments, context: &Context) -> Result<()> {
             ("Name", spec.name),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&arguments.listing.shape())
 }
 
 /// Lists injections.

@@ -1,29 +1,15 @@
 //! `gantry node ls`
 
 use crate::client::{Call, Query};
+use crate::command::settings::FilteredListing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
-use clap::Args;
 use serde_json::Value;
 
-/// Arguments of `gantry node ls`.
-#[derive(Debug, Args)]
-pub struct Arguments {
-    /// Filter output based on conditions provided
-    #[arg(short, long)]
-    filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display IDs
-    #[arg(short, long)]
-    quiet: bool,
-}
-
 /// Lists nodes and warns about network connectivity problems between them.
-pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+pub async fn run(arguments: FilteredListing, context: &Context) -> Result<()> {
     let query = Query::new().filters(&arguments.filter)?;
     let nodes = context.client.json(Call::get("/nodes").query(query)).await?;
     let info: Value = context.client.get("/info").await?;

@@ -1,30 +1,16 @@
 //! `gantry service ls`
 
 use crate::client::{Call, Query};
+use crate::command::settings::FilteredListing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
-use clap::Args;
 use serde_json::Value;
 
-/// Arguments of `gantry service ls`.
-#[derive(Debug, Args)]
-pub struct Arguments {
-    /// Filter output based on conditions provided
-    #[arg(short, long)]
-    filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display IDs
-    #[arg(short, long)]
-    quiet: bool,
-}
-
 /// Lists services.
-pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+pub async fn run(arguments: FilteredListing, context: &Context) -> Result<()> {
     let query = Query::new().set("status", "true").filters(&arguments.filter)?;
     let services: Value = context.client.json(Call::get("/services").query(query)).await?;
     let format = context.format(arguments.format.as_deref(), "servicesFormat")?;
