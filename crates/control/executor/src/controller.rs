@@ -1,14 +1,13 @@
 //! Manages one task's container. Every method is idempotent, including across daemon restarts.
 
+mod readiness;
 mod volumes;
 
-use crate::container::{
-    self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
-};
+use crate::container::{self, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError};
 use crate::failure::Failure;
 use crate::init_containers::{self, InitContainers};
 use crate::pull::Puller;
-use crate::{OwnNetworks, RunLogs, cluster_volumes, find, functions, handover, hooks, tcp_sockets};
+use crate::{OwnNetworks, RunLogs, cluster_volumes, find, functions, handover, hooks};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use gantry_cluster::executor::{Adopted, TaskContext, TaskController, TaskError, TaskExit, async_trait};
@@ -26,21 +25,12 @@ use gantry_model::service::{ContainerSpec, Hooks, Lifecycle, RestartCondition};
 use gantry_model::task::{TaskCondition, TaskContainerStatus};
 use gantry_router::HttpIngress;
 use gantry_telemetry::span::{self, SpanContext, step};
-use jiff::Timestamp;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How long to wait for a container to listen on its ports.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// After the container has opened its first port, how long to wait for the other ports. The timeout is short
-/// because Compose files often publish ports that the container never opens.
-const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(3);
-/// Polling interval for listening ports.
-const POLL_INTERVAL: Duration = Duration::from_millis(15);
 /// Polling interval for open requests.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of retries when another task's container holds the requested name.
@@ -250,61 +240,6 @@ impl Controller {
         self.view().ok_or_else(|| Failure::Gone(self.context.task.id.clone()).into())
     }
 
-    /// Returns the subset of `ports` on which the service's other local containers listen. Ignores recently
-    /// started containers, which may still be opening ports.
-    fn usual(&self, ports: &[u16]) -> Vec<u16> {
-        let service = self.context.task.service_id.as_str();
-        let is_old =
-            |begun: Timestamp| Timestamp::now().duration_since(begun).unsigned_abs() > OTHER_PORTS_TIMEOUT;
-        let is_other = |view: &ContainerView| {
-            view.state.status == ContainerStatus::Running
-                && view.state.started_at.is_some_and(is_old)
-                && view.spec.program.labels.get(LABEL_SERVICE_ID).is_some_and(|id| id == service)
-                && view
-                    .spec
-                    .program
-                    .labels
-                    .get(LABEL_TASK_ID)
-                    .is_some_and(|id| *id != *self.context.task.id.as_str())
-        };
-        let others = self.engine.containers.each().filter(is_other);
-        let open: BTreeSet<u16> = others.flat_map(|view| tcp_sockets::open(view.state.pid, ports)).collect();
-        open.into_iter().collect()
-    }
-
-    /// Waits until the container listens on its ports, so that a rolling update drops no traffic.
-    ///
-    /// If the service's other containers on this node listen on some of `ports`, waits only for those ports.
-    /// If not, waits for every port in `ports`. Returns `Ok` even if the wait times out.
-    ///
-    /// If the container will take over requests from other tasks, also waits for the ports of its routes.
-    async fn listening(&self, id: &ContainerId, ports: &[u16]) -> Result<(), TaskError> {
-        let routed = self.http_ingress.served_ports(&self.context.task.service_id);
-        if ports.is_empty() && routed.is_empty() {
-            return Ok(());
-        }
-        let (usual, begun) = (self.usual(ports), Instant::now());
-        let expected = if usual.is_empty() { ports } else { &usual };
-        let mut first = None;
-        while begun.elapsed() < LISTEN_TIMEOUT {
-            let view =
-                self.engine.containers.wait_until(id.as_str(), |view| !self.stays_stopped(view)).await?;
-            if !view.state.alive() {
-                return Err(self.too_soon(&view));
-            }
-            let open = tcp_sockets::open(view.state.pid, expected);
-            let is_first = usual.is_empty() && !open.is_empty();
-            let is_listening = open.len() == expected.len()
-                || is_first && first.get_or_insert_with(Instant::now).elapsed() > OTHER_PORTS_TIMEOUT;
-            if is_listening && tcp_sockets::open(view.state.pid, &routed) == routed {
-                return Ok(());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        tracing::info!(task = %self.context.task.id, ?ports, ?routed, "timed out waiting for the container to listen on its ports. The task is treated as running anyway");
-        Ok(())
-    }
-
     /// Returns the role that a member's health check reports, or an empty string.
     fn role<'v>(&self, view: &'v ContainerView) -> &'v str {
         let health = view.state.health.as_ref().filter(|_| self.context.task.member.is_some());
@@ -335,29 +270,6 @@ impl Controller {
         } else {
             let has_failed = view.state.started_at.is_none() && !view.state.error.is_empty();
             has_failed.then(|| (TaskCondition::StartFailed, view.state.error.clone()))
-        }
-    }
-
-    /// Waits until the container is healthy. Returns at once if it has no health check.
-    async fn healthy(&self, id: &ContainerId) -> Result<(), TaskError> {
-        let is_decided = |view: &ContainerView| match view.state.health.as_ref().map(|health| health.status) {
-            _ if !view.state.alive() => !self.stays_stopped(view),
-            None | Some(HealthStatus::Healthy) => true,
-            Some(HealthStatus::Unhealthy) => is_unhealthy(view) && !self.lifecycle().is_compose(),
-            Some(HealthStatus::Starting) => false,
-        };
-        match self.engine.containers.wait_until(id.as_str(), is_decided).await? {
-            view if !view.state.alive() => Err(self.too_soon(&view)),
-            view if is_unhealthy(&view) => Err(self.give_up(&view).await),
-            _ => Ok(()),
-        }
-    }
-
-    /// Returns the error for a container that exited before it was ready.
-    fn too_soon(&self, view: &ContainerView) -> TaskError {
-        match self.engine.containers.was_stopped(view.id.as_str()) {
-            true => Failure::Stopped.into(),
-            false => ended(view),
         }
     }
 
@@ -587,7 +499,7 @@ impl Controller {
             match gantry_task::spawn(create).await? {
                 Err(gantry_engine::Error::NameInUse { .. }) if tries < MAX_NAME_ATTEMPTS => {
                     // A container keeps its old name until the rename is persisted.
-                    tokio::time::sleep(POLL_INTERVAL * (1 << tries)).await;
+                    tokio::time::sleep(Duration::from_millis(15 << tries)).await;
                     tries += 1;
                 }
                 created => break created?,
@@ -662,40 +574,6 @@ impl Controller {
             _ => handover::release(&self.engine, view).await,
         }
         Ok(())
-    }
-
-    async fn serving(&self, id: &ContainerId) -> Result<(), TaskError> {
-        let served = async {
-            self.healthy(id).await?;
-            match self.spec() {
-                Some(spec) if self.needed()?.state.health.is_none() => {
-                    self.listening(id, &spec.ready_ports).await
-                }
-                _ => Ok(()),
-            }
-        };
-        let owners = owners(&self.needed()?);
-        tokio::select! {
-            biased;
-            served = served => served.or_else(|error| if self.is_done() { Ok(()) } else { Err(error) }),
-            () = self.abandoned(id, &owners) => Err(self.abandon(id).await),
-        }
-    }
-
-    /// Returns whether a container that exited before becoming ready counts as completed successfully. All of
-    /// these conditions must hold:
-    ///
-    /// - The container exited by itself with code 0.
-    /// - The container was not expected to open any ports.
-    /// - The container has no health check, or the task runs only once.
-    fn is_done(&self) -> bool {
-        let (Some(view), Some(spec)) = (self.view(), self.spec()) else { return false };
-        view.state.status == ContainerStatus::Exited
-            && view.state.exit_code == 0
-            && view.state.error.is_empty()
-            && !self.engine.containers.was_stopped(view.id.as_str())
-            && spec.ready_ports.is_empty()
-            && (self.runs_once() || view.state.health.is_none())
     }
 }
 
