@@ -19,7 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{CWD, Mode};
 use std::collections::HashMap;
 use std::fs;
-use std::io::{self};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -11,15 +11,13 @@ use crate::dns::{Connectivity, InheritedSockets, SandboxSockets};
 use crate::drivers::Wiring;
 use crate::endpoint::{PlannedEndpoint, PortChange, by_precedence, dns_names, give_back, release};
 use crate::error::{NetworkError, Result, kernel};
-use crate::etc_files;
 use crate::host::{self, InterfaceSetup, VethPair};
 use crate::local::find;
 use crate::networks::{Inner, Networks, addresses_of, port_rules};
-use crate::options;
 use crate::overlay::vip::ExistingTable;
-use crate::plugin;
 use crate::sandbox::{Attachment, Endpoint, Sandbox, SandboxSpec};
 use crate::store::{EndpointRecord, SandboxRecord};
+use crate::{conntrack, etc_files, options, plugin};
 use gantry_linux::netlink::Socket;
 use gantry_linux::netlink::link::{Change, Mac, change, close_port};
 use gantry_linux::netns::{self, NetNs};
@@ -169,7 +167,7 @@ impl Networks {
             return Ok(());
         }
         self.change_ports(&change.gone, &change.new)?;
-        host::forget_untranslated(&self.host, &change.new);
+        conntrack::forget_untranslated(&self.host, &change.new);
         self.forward_ports()
     }
 
@@ -652,7 +650,7 @@ impl Networks {
 
     fn forget_addresses(&self, addresses: Vec<IpAddr>) {
         if !addresses.is_empty() {
-            host::forget_addresses(&self.host, addresses);
+            conntrack::forget_addresses(&self.host, addresses);
         }
     }
 }

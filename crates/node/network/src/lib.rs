@@ -12,7 +12,7 @@
 //! - [`attach`], `endpoint`: sandbox lifecycle and endpoint planning.
 //! - [`definition`], [`settings`], [`options`], [`ipam`], [`firewall`], [`etc_files`], [`overlay::plan`],
 //!   [`overlay::vip`]: validation and planning, with no I/O.
-//! - [`host`], `ports`, [`store`]: netlink operations, host port reservations and state files.
+//! - [`host`], `conntrack`, `ports`, [`store`]: netlink operations, host port reservations and state files.
 //! - [`overlay`], [`overlay::mesh`]: overlay networks and the routing mesh.
 //! - `shaping`: bandwidth guarantees and limits.
 //! - `host_firewall`: coexistence with ufw, firewalld and other firewalls.
@@ -41,6 +41,7 @@
 
 pub mod attach;
 pub mod config;
+mod conntrack;
 pub mod definition;
 pub mod diagnostics;
 pub mod dns;

@@ -15,9 +15,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::fs::{self};
-use std::io::{self};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// The file format version.
 const VERSION: u32 = 3;
