@@ -97,8 +97,7 @@ impl Control for ControlService {
         let store = &self.manager.store;
         if generation != store.description().generation {
             return Err(status(Error::precondition(format!(
-                "the joining manager has not switched to the swarm's store ({}). To switch stores, the \
-                 joining manager must run a Gantry release that supports `gantry swarm store`",
+                "the joining manager has not switched to the swarm's store ({})",
                 store.description().url()
             ))));
         }
