@@ -226,6 +226,16 @@ impl Nodes {
         image.import(self.docker(number), IMAGE);
     }
 
+    /// Waits until one of the nodes 1 to 3 says that it is the leader, and returns its number.
+    pub fn leader(&self) -> usize {
+        // A daemon may be down.
+        let ask = ["node", "inspect", "--format", "{{.ManagerStatus.Leader}}", "self"];
+        let leads = |number: &usize| self.docker(*number).try_run(ask).out.trim() == "true";
+        wait::until("a manager leads", crate::cluster::WAIT_TIMEOUT, || {
+            (1..=3).find(leads).ok_or_else(String::new)
+        })
+    }
+
     /// Kills a node's daemon with SIGKILL.
     pub fn kill_daemon(&self, number: usize) {
         self.playground

@@ -167,16 +167,20 @@ fn members(fixture: &Fixture) {
     assert_eq!(home.ok(&format!("run --rm -v {kept}:/old sample:1 cat /old/starts")), "bootstrap\nrestart");
 }
 
-fn leader(nodes: &Nodes) -> usize {
-    let listed = nodes.docker(1).ok("node ls --format {{.Hostname}}={{.ManagerStatus}}");
-    (1..=3).find(|number| listed.contains(&format!("{}=Leader", nodes.hostname(*number)))).expect("a leader")
-}
-
 fn plans(fixture: &Fixture) {
     let nodes = &fixture.nodes;
     fixture.up(FILE);
-    let old = leader(nodes);
-    let db = Members { manager: old % 3 + 1, ..Members::new(nodes, "app_db") };
+    let db = Members::new(nodes, "app_db");
+    let change_leader = || {
+        let old = nodes.leader();
+        nodes.kill_daemon(old);
+        assert_ne!(nodes.leader(), old);
+        nodes.start_daemon(old);
+    };
+    // A command fails if its own node's daemon restarts.
+    if nodes.leader() == db.container(3).0 {
+        change_leader();
+    }
     let await_plan = |text: &str| {
         wait::until(text, WAIT_TIMEOUT * 2, || {
             let listed = nodes.cli(db.manager).try_run(["plan", "inspect", "app_db", "repair"]).out;
@@ -185,8 +189,7 @@ fn plans(fixture: &Fixture) {
     };
     nodes.cli(1).ok("plan start --detach app_db repair");
     await_plan("running on node");
-    nodes.kill_daemon(old);
-    nodes.start_daemon(old);
+    change_leader();
     db.sh(3, "touch /data/go /data/repairable");
     db.sh(2, "touch /data/go");
     await_plan("failed: run db-2: ");

@@ -55,15 +55,6 @@ impl Drop for FakeClock {
     }
 }
 
-fn leader(nodes: &Nodes) -> usize {
-    wait::until("a manager leads", WAIT_TIMEOUT, || {
-        let leads = |number: &usize| {
-            nodes.docker(*number).get("nodes/self").is_ok_and(|node| node["ManagerStatus"]["Leader"] == true)
-        };
-        (1..=3).find(leads).ok_or_else(String::new)
-    })
-}
-
 /// Kills the leader every round. Rounds alternate between partitioning a worker beyond its lease and briefly
 /// partitioning the new leader.
 fn blow(nodes: &Nodes, rounds: u32) {
@@ -74,14 +65,14 @@ fn blow(nodes: &Nodes, rounds: u32) {
         let at = |second| {
             std::thread::sleep((ROUND * round + Duration::from_secs(second)).saturating_sub(begun.elapsed()))
         };
-        let (first, worker) = (leader(nodes), 4 + round as usize / 3 % 2);
+        let (first, worker) = (nodes.leader(), 4 + round as usize / 3 % 2);
         link(worker, round % 3 == 2);
         nodes.kill_daemon(first);
         at(4);
         nodes.start_daemon(first);
         if round % 3 == 2 {
             at(8);
-            let second = leader(nodes);
+            let second = nodes.leader();
             link(second, false);
             at(15);
             link(second, true);

@@ -120,16 +120,9 @@ impl Drop for SchedulerProcess {
     }
 }
 
-fn leader(nodes: &Nodes) -> usize {
-    let leads = |number: &usize| {
-        nodes.docker(*number).get("nodes/self").is_ok_and(|own| own["ManagerStatus"]["Leader"] == true)
-    };
-    wait::until("a node leads", WAIT_TIMEOUT, || (1..=3).find(leads).ok_or_else(String::new))
-}
-
 fn example(nodes: &Nodes) {
     assert!(std::fs::read_to_string(EXAMPLE).expect("the example").lines().count() <= 100);
-    let leader = leader(nodes);
+    let leader = nodes.leader();
     let other = leader % 3 + 1;
     // Keep tasks off the leader, whose daemon will be down and unable to report their exits.
     nodes.docker(1).ok(&format!("node update --availability pause node{leader}"));
@@ -173,7 +166,7 @@ fn example(nodes: &Nodes) {
 }
 
 fn reservations(nodes: &Nodes) {
-    let leader = leader(nodes);
+    let leader = nodes.leader();
     let (home, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let (docker, gantry) = (nodes.docker(home), nodes.cli(other));
     for number in 1..=3 {
