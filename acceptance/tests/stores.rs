@@ -31,11 +31,15 @@ fn store(nodes: &Nodes, number: usize) -> String {
     nodes.cli(number).ok("swarm store inspect --format {{.URL}}")
 }
 
-fn await_three_managers(nodes: &Nodes, number: usize) {
+/// Waits until three managers use the store of the manager `number`, and each of them votes.
+pub fn await_three_managers(nodes: &Nodes, number: usize) {
     wait::until("three managers work with one store", WAIT_TIMEOUT, || {
         let format = "{{range .Managers}}<{{.Error}}>{{end}}";
         let errors = nodes.cli(number).try_run(["swarm", "store", "inspect", "--format", format]);
-        wait::that(errors.out.trim() == "<><><>", errors.out + &errors.err)
+        wait::that(errors.out.trim() == "<><><>", errors.out + &errors.err)?;
+        let listed = nodes.docker(number).try_run(["node", "ls", "--format", "{{.ManagerStatus}}"]);
+        let voters = listed.out.lines().filter(|status| matches!(*status, "Leader" | "Reachable"));
+        wait::that(voters.count() == 3, format!("{listed:?}"))
     });
 }
 

@@ -62,6 +62,8 @@ const OPERATIONS: &[(&str, Operation)] = &[
         gantry.ok(&format!("swarm backup {backup}"));
         gantry.ok("volume move app_data");
         gantry.ok(&format!("swarm restore --force {backup}"));
+        // The others rejoin one by one. While only two vote, the loss of one is the loss of the quorum.
+        crate::stores::await_three_managers(&db.fixture.nodes, 1);
     }),
     ("a crash of the server", |db| {
         let (node, id) = db.container();
