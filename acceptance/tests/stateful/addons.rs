@@ -160,10 +160,12 @@ impl Writer<'_> {
     fn start(&self) {
         let script = self.fixture.write("../writer/write", self.addon.write);
         let (dir, spare) = (script.with_file_name(""), self.fixture.nodes.hostname(SPARE));
+        // The spare node has received the image by its ID, without the tag.
+        let image = self.fixture.nodes.docker(1).ok("image inspect --format {{.Id}} client");
         let create = format!(
             "service create -d --no-resolve-image --name writer --network main_default --stop-signal KILL \
              --restart-delay 1s --secret src=main_url,target=/run/gantry/env/URL --constraint node.hostname=={spare} \
-             --mount type=bind,src={},dst=/w client sh -c",
+             --mount type=bind,src={},dst=/w {image} sh -c",
             dir.display()
         );
         let body = "while sleep 0.5; do id=$(date +%s%N); \
