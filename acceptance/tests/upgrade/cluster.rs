@@ -26,6 +26,10 @@ fn roll() {
     let nodes = with_image(setup.run_by(before.clone()).up());
     make_services(&nodes);
     nodes.all().iter().for_each(|docker| containers::make(docker, &image(&nodes)));
+    wait::until("all nodes have reported their new bridge network", WAIT_TIMEOUT, || {
+        let all = nodes.docker(1).list("nodes")?;
+        wait::that(all.iter().all(|node| node.to_string().contains("10.98.0.0/24")), format!("{all:?}"))
+    });
     let cluster = Inventory::of_cluster(nodes.docker(1));
     let own: Vec<Inventory> = nodes.all().iter().map(Inventory::of_node).collect();
 
