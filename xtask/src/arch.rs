@@ -120,8 +120,32 @@ impl Arch {
              exec \"$lib\"/ld-linux-*.so.? --library-path \"$lib\" \"$usr/bin/rustc\" --sysroot \"$usr\" \"$@\"\n",
             HOST.cpu
         );
-        tree.write("wrapper", script)?;
-        printed(Command::new("chmod").arg("755").arg(tree.path("wrapper")))?;
-        build::place(&tree.path("wrapper"), &rustc).map(|()| rustc)
+        install_wrapper(&tree, script, rustc)
     }
+
+    /// Returns QEMU's emulator of a whole machine, which is unpacked into `target/tools` on first use.
+    /// Installing it would conflict with a host's `qemu-utils` from backports.
+    pub fn system_emulator(self) -> Result<PathBuf, String> {
+        let directory = build::target().join("tools").join(format!("qemu-{}", self.name));
+        let qemu = directory.join("qemu");
+        if qemu.exists() {
+            return Ok(qemu);
+        }
+        let tree = Tree::fresh(directory)?;
+        Apt::new("bookworm", HOST)?.unpack(&[], &[self.qemu_package], &tree)?;
+        let script = format!(
+            "#!/bin/sh\nusr=${{0%/*}}/usr\nlib=lib/{}-linux-gnu\nexport QEMU_MODULE_DIR=\"$usr/$lib/qemu\"\n\
+             exec \"$usr/../$lib\"/ld-linux-*.so.? --library-path \"$usr/../$lib:$usr/$lib\" \
+             \"$usr/bin/qemu-system-{}\" -L \"$usr/share/qemu\" -L \"$usr/share/seabios\" \"$@\"\n",
+            HOST.cpu, self.cpu
+        );
+        install_wrapper(&tree, script, qemu)
+    }
+}
+
+/// Writes the script that starts an unpacked program. It appears last, so it also marks the tree as complete.
+fn install_wrapper(tree: &Tree, script: String, path: PathBuf) -> Result<PathBuf, String> {
+    tree.write("wrapper", script)?;
+    printed(Command::new("chmod").arg("755").arg(tree.path("wrapper")))?;
+    build::place(&tree.path("wrapper"), &path).map(|()| path)
 }

@@ -13,8 +13,7 @@ mod kernel;
 mod package;
 mod programs;
 
-use crate::packages::{self, Package};
-use crate::{Outcome, create_directory, run};
+use crate::{Outcome, create_directory, packages, run};
 use guests::{Guest, Root, SecurityModule};
 use initramfs::Archive;
 use std::path::{Path, PathBuf};
@@ -166,9 +165,7 @@ fn boot(
     disks: &[PathBuf],
 ) -> Result<std::process::Child, String> {
     let (line, arch) = (guest.kernel_line(), guest.arch());
-    let qemu = format!("/usr/bin/qemu-system-{}", arch.cpu);
-    packages::install(&[Package { name: arch.qemu_package, shown_by: &[&qemu] }])?;
-    let mut command = Command::new(&qemu);
+    let mut command = Command::new(arch.system_emulator()?);
     command.args(arch.qemu_machine).args(["-accel", "tcg,thread=multi", "-smp", "2", "-m", "1536"]);
     command.args(["-nodefaults", "-display", "none", "-serial", "stdio"]);
     if !matches!(guest.root, Root::Package(_)) {
@@ -183,6 +180,6 @@ fn boot(
         command.arg("-device").arg(format!("virtio-blk-pci,drive=disk{number}"));
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped());
-    eprintln!("+ {qemu} with {} for {}", kernel.release, guest.name);
-    command.spawn().map_err(|e| format!("failed to start {qemu}: {e}"))
+    eprintln!("+ qemu-system-{} with {} for {}", arch.cpu, kernel.release, guest.name);
+    command.spawn().map_err(|e| format!("failed to start QEMU: {e}"))
 }
