@@ -87,11 +87,20 @@ fn a_container_dies_with_its_lease_while_all_supervisors_are_stopped() {
 
 #[test]
 fn a_container_dies_with_any_of_its_supervisors() {
-    for (is_runc, victim) in [(false, 0), (false, 1), (false, 2), (true, 0), (true, 1)] {
+    kill_each_supervisor(None, 3);
+}
+
+#[test]
+fn runc_containers_die_with_any_of_their_supervisors() {
+    kill_each_supervisor(Some("/usr/sbin/runc"), 2);
+}
+
+fn kill_each_supervisor(runtime: Option<&str>, count: usize) {
+    for victim in 0..count {
         let mut sandbox = database();
         let mut config = leased(&sandbox);
-        if is_runc {
-            config.runtime = sandbox.other_runtime("/usr/sbin/runc");
+        if let Some(runtime) = runtime {
+            config.runtime = sandbox.other_runtime(runtime);
         }
         let (monitor, pid) = start(&sandbox, &config, LONG);
         let all = supervisors(&monitor, pid);
@@ -101,7 +110,7 @@ fn a_container_dies_with_any_of_its_supervisors() {
 }
 
 #[test]
-fn a_container_of_another_runtime_dies_with_its_lease_while_the_monitor_is_stopped() {
+fn runc_containers_die_with_their_lease_while_the_monitor_is_stopped() {
     let mut sandbox = database();
     let config = MonitorConfig { runtime: sandbox.other_runtime("/usr/sbin/runc"), ..leased(&sandbox) };
     let (mut monitor, pid) = start(&sandbox, &config, Duration::from_secs(3));
