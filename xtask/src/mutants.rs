@@ -40,7 +40,7 @@ const GUARDS: &[Guard] = &[
     guard("control/planner/src/volume_move.rs", "rebound", "None"),
     guard("control/planner/src/volume_move.rs", "is_published", "true"),
     // A container and its successor never write at once.
-    guard("control/planner/src/volume.rs", "is_exclusive", "false"),
+    guard("control/planner/src/orchestrator/update.rs", "is_exclusive", "false"),
     guard("base/model/src/task_volume.rs", "waits_for", "false"),
     // Nothing that is referenced is deleted.
     guard("control/planner/src/usage.rs", "volumes", "Users::new()"),

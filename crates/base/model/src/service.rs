@@ -451,6 +451,18 @@ pub struct NetworkAttachmentConfig {
 impl NetworkAttachmentConfig {
     /// Prefix that marks a target as a node-local network.
     pub const NODE_LOCAL_PREFIX: &'static str = "node/";
+    /// Driver option that sets the container's MAC address. Docker's network drivers use the same key.
+    pub const OPTION_MAC: &'static str = "com.docker.network.endpoint.macaddress";
+    /// Driver option with a comma-separated list of link-local addresses.
+    pub const OPTION_LINK_LOCAL: &'static str = "gantry.endpoint.link-local";
+
+    /// Returns whether the attachment requests an IP, MAC or link-local address.
+    pub fn has_static_address(&self) -> bool {
+        !self.addresses.is_empty()
+            || [Self::OPTION_MAC, Self::OPTION_LINK_LOCAL]
+                .iter()
+                .any(|key| self.driver_opts.contains_key(*key))
+    }
 
     /// Returns the attachment's target as a network ID.
     ///

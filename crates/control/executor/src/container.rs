@@ -4,7 +4,7 @@ mod files;
 
 use base64::Engine as _;
 use gantry_cluster::executor::TaskContext;
-use gantry_compose::application::{LABEL_HASH, LABEL_STACK, OPTION_LINK_LOCAL, OPTION_MAC, link_local};
+use gantry_compose::application::{LABEL_HASH, LABEL_STACK, link_local};
 use gantry_engine::CreateRequest;
 use gantry_model::container::{
     ContainerMount, Dns, HostAddress, HostPort, InvalidHostAddress, LabelOptions, Log, Mount, MountSource,
@@ -472,8 +472,12 @@ fn network_endpoints(
             let given = attachment.addresses.iter().chain(asked.into_iter().flatten());
             let mut options = options.map(|asked| asked.driver_opts.clone()).unwrap_or_default();
             // For manager-allocated addresses, other nodes expect the MAC address derived from the IP.
-            let mac = attachment.addresses.is_empty().then(|| options.remove(OPTION_MAC)).flatten();
-            let local = options.remove(OPTION_LINK_LOCAL).unwrap_or_default();
+            let mac = attachment
+                .addresses
+                .is_empty()
+                .then(|| options.remove(NetworkAttachmentConfig::OPTION_MAC))
+                .flatten();
+            let local = options.remove(NetworkAttachmentConfig::OPTION_LINK_LOCAL).unwrap_or_default();
             let wanted = EndpointSpec {
                 mac,
                 link_local: local.split(',').filter_map(link_local).collect(),

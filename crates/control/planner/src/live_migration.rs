@@ -15,9 +15,9 @@ use crate::scheduler;
 use crate::state::State;
 use crate::validate::ValidationError;
 use gantry_model::id::{ServiceId, TaskId};
-use gantry_model::job;
-use gantry_model::service::{Service, ServiceMode};
+use gantry_model::service::Service;
 use gantry_model::task::{MigrationOrigin, Task, TaskState, TaskStatus};
+use gantry_resources::footprint::Footprint;
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +80,7 @@ pub fn begin(
     let reason = match state.service(&old.service_id) {
         None => Some("it does not belong to a service".to_owned()),
         Some(_) if old.node_id == node.id => Some("it is already running on that node".to_owned()),
-        Some(service) => obstacle(state, service, &old).map(str::to_owned),
+        Some(service) => obstacle(state, service, &old),
     };
     if let Some(reason) = reason.or_else(|| scheduler::why_not(state, &old, &node)) {
         return Err(ValidationError::Precondition(reason));
@@ -92,29 +92,20 @@ pub fn begin(
     Ok(earlier.chain([Change::create(Object::Task(Box::new(new)))]).collect())
 }
 
-fn obstacle(state: &State, service: &Service, task: &Task) -> Option<&'static str> {
+fn obstacle(state: &State, service: &Service, task: &Task) -> Option<String> {
+    if let Err(obstacle) = Footprint::of_task(service, task).may_migrate() {
+        return Some(obstacle.to_string());
+    }
     let is_rival = |other: &Arc<Task>| {
         other.slot == task.slot && other.id != task.id && is_live(other) && !arrives(other)
     };
-    Some(match () {
-        () if !matches!(service.spec.mode, ServiceMode::Replicated { .. }) || job::is_job(&service.spec) => {
-            "only tasks of replicated services can be migrated, not tasks of global services or jobs"
-        }
+    let reason = match () {
         () if state.labels(&service.id).function.is_some() => "a function has no state to migrate",
-        () if task.member.is_some() => "a member of a stateful service stays on its node",
-        () if !task.cluster_volumes.is_empty() => "the task mounts a cluster volume",
-        () if task.spec.singleton => {
-            "the task is a singleton, and a singleton must never run on two nodes, even briefly during a \
-             migration"
-        }
-        () if !task.spec.handover.is_empty() => {
-            "the task uses handover, and the handover sockets and directory cannot leave the task's \
-             current node"
-        }
         () if !is_live(task) || task.status.state != TaskState::Running => "it is not running",
         () if state.tasks_of_service(&service.id).any(is_rival) => "it is being replaced",
         () => return None,
-    })
+    };
+    Some(reason.to_owned())
 }
 
 fn successor(old: &Task, now: Timestamp) -> Task {

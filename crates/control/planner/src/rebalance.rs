@@ -7,14 +7,13 @@ use crate::draft::{Draft, Plan, new_task};
 use crate::index::{holds_resources, is_live, is_placed};
 use crate::state::State;
 use crate::status::{serves, service_status};
-use crate::{Change, Ids, Object, ObjectRef, scheduler, volume};
-use gantry_model::container::Mount;
+use crate::{Change, Ids, Object, ObjectRef, scheduler};
 use gantry_model::duration;
-use gantry_model::job::is_transient;
 use gantry_model::node::Node;
-use gantry_model::service::{PublishMode, Service, ServiceMode};
+use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::time::Time;
+use gantry_resources::footprint::Footprint;
 use gantry_resources::node_rollout::OperationState;
 use gantry_resources::rebalance::{NAME, Rebalance, RebalanceStatus, TaskMove};
 use jiff::Timestamp;
@@ -53,7 +52,7 @@ fn begin(
     for id in spec.services.iter().skip(status.services_done).take(MAX_SERVICES) {
         if let Some(service) = state.service(id) {
             if let Some(reason) = obstacle(state, service) {
-                status.skipped.insert(service.spec.name.clone(), reason.to_owned());
+                status.skipped.insert(service.spec.name.clone(), reason);
             } else if let Some((old, new)) = next_move(state, service, status, now, ids) {
                 let (from, to) = (state.hostname(&old.node_id), state.hostname(&new.node_id));
                 status.message = format!("moving {}.{} from {from} to {to}", service.spec.name, old.slot);
@@ -118,32 +117,15 @@ fn follow(
 }
 
 /// Returns why a service's tasks must stay where they are.
-fn obstacle(state: &State, service: &Service) -> Option<&'static str> {
-    let (spec, template) = (&service.spec, &service.spec.task_template);
-    let is_data = |mount: &Mount| mount.is_cluster() || mount.is_writable_data();
-    let companions = |service: &Service| -> Vec<String> {
-        let host = service.spec.task_template.container_spec.iter().flat_map(|it| &it.host);
-        host.flat_map(|it| it.companions()).map(|name| name.to_owned()).collect()
-    };
-    let counts = service_status(state, service);
-    Some(if !matches!(spec.mode, ServiceMode::Replicated { .. }) || is_transient(spec) {
-        "it is not a replicated service"
-    } else if spec.is_stateful()
-        || volume::has_bound_volumes(service)
-        || volume::is_exclusive(service)
-        || template.mounts().iter().any(is_data)
-    {
-        "it has data on its nodes"
-    } else if template.singleton || template.lifecycle.is_one_off() || !template.handover.is_empty() {
-        "a new task cannot start elsewhere while the old one runs"
-    } else if spec.ports().iter().any(|port| port.publish_mode == PublishMode::Host)
-        || template.networks.iter().any(|network| !network.addresses.is_empty())
-    {
-        "clients reach it at a fixed address"
-    } else if !companions(service).is_empty()
-        || state.persistent_services().any(|other| companions(other).contains(&spec.name))
-    {
-        "it must run next to another service"
+fn obstacle(state: &State, service: &Service) -> Option<String> {
+    if let Err(obstacle) = Footprint::of(service).may_move() {
+        return Some(obstacle.to_string());
+    }
+    let (spec, counts) = (&service.spec, service_status(state, service));
+    let containers = state.persistent_services().flat_map(|it| &it.spec.task_template.container_spec);
+    let mut companions = containers.flat_map(|it| &it.host).flat_map(|host| host.companions());
+    let reason = if companions.any(|name| name == spec.name) {
+        "another service must run next to it"
     } else if service.is_updating()
         || service.staged_update.is_some()
         || state
@@ -155,7 +137,8 @@ fn obstacle(state: &State, service: &Service) -> Option<&'static str> {
         "not all of its tasks are healthy"
     } else {
         return None;
-    })
+    };
+    Some(reason.to_owned())
 }
 
 /// Returns a task that would be better off elsewhere, and its replacement.

@@ -15,12 +15,13 @@ use crate::index::{holds_resources, is_live, is_placed};
 use crate::resource::Typed;
 use crate::state::State;
 use crate::table::Handle;
-use gantry_model::container::{check_volume_name, clean_path};
+use gantry_model::container::check_volume_name;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Availability, Node, NodeState};
-use gantry_model::service::{PortConfig, PublishMode, Service, ServiceMode, ServiceSpec, TaskSpec};
+use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::task::{Task, TaskState, TaskVolume};
 use gantry_model::task_volume::{LocalVolume, inventory_key};
+use gantry_resources::footprint::{Footprint, is_one_per_node};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::volume_standby::VolumeStandby;
@@ -162,68 +163,11 @@ pub(crate) fn data_id<'n>(node: &'n Node, name: &str) -> Option<&'n str> {
     }
 }
 
-/// Returns the mount points of a service's anonymous volumes, excluding paths overridden by mounts in
-/// `template`.
-fn anonymous_paths<'s>(service: &'s Service, template: &'s TaskSpec) -> impl Iterator<Item = &'s String> {
-    service.anonymous_volumes.iter().filter(|path| {
-        let mount =
-            template.mounts().iter().find(|mount| clean_path(&mount.target).as_os_str() == path.as_str());
-        mount.is_none_or(|mount| mount.source.is_empty() && mount.is_node_bound())
-    })
-}
-
-/// Returns whether a slot's old and new tasks must not overlap because they write to the same data.
-pub(crate) fn is_exclusive(service: &Service) -> bool {
-    let has_anonymous = anonymous_paths(service, &service.spec.task_template).next().is_some();
-    service.spec.task_template.handover.is_empty()
-        && (has_anonymous || exclusive_source(&service.spec).is_some())
-}
-
-/// Returns a volume or host path that only one task may write to at a time. If the spec lets several replicas
-/// write to the same volume or host path, concurrent writes to it are assumed to be safe.
-pub(crate) fn exclusive_source(spec: &ServiceSpec) -> Option<&str> {
-    let template = &spec.task_template;
-    let is_shared = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && !is_spread(spec);
-    let writable = template.mounts().iter().filter(|mount| mount.is_writable_data());
-    let mut sources =
-        writable.map(|mount| &mount.source).chain(template.writable_volumes_from()).map(String::as_str);
-    sources.find(|source| template.handover.is_empty() && (!is_shared || source.contains(".Task.Slot")))
-}
-
-/// Returns whether a service is limited to one replica per node. Each replica then has its own volumes, as in
-/// Swarm.
-pub(crate) fn is_spread(spec: &ServiceSpec) -> bool {
-    excludes_siblings(&spec.task_template, spec.ports())
-}
-
-fn excludes_siblings(template: &TaskSpec, ports: &[PortConfig]) -> bool {
-    let is_fixed = |port: &PortConfig| port.publish_mode == PublishMode::Host && port.published_port != 0;
-    template.placement.max_replicas == 1 || ports.iter().any(is_fixed)
-}
-
-/// If all replicas of a service write to the same volume, returns that volume. The replicas must then run on
-/// the same node.
-pub(crate) fn shared_by_replicas(spec: &ServiceSpec) -> Option<&str> {
-    let is_shared = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && !is_spread(spec);
-    let mut mounts =
-        spec.task_template.mounts().iter().filter(|mount| is_shared && !mount.source.contains("{{"));
-    mounts.find(|mount| mount.is_node_bound() && mount.is_writable_data()).map(|mount| mount.source.as_str())
-}
-
 /// Returns whether any replica has its own instance of `volume`.
 pub(crate) fn has_own_copy(state: &State, service: &Service, volume: &str) -> bool {
     state
         .tasks_of_service(&service.id)
         .any(|task| needs(state, task).iter().any(|it| it.name == volume && it.record != volume))
-}
-
-/// Returns whether a service has data that is stored on a specific node. If so, the service's slots are not
-/// interchangeable.
-pub(crate) fn has_bound_volumes(service: &Service) -> bool {
-    let template = &service.spec.task_template;
-    template.mounts().iter().any(|mount| mount.is_node_bound())
-        || anonymous_paths(service, template).next().is_some()
-        || !pin::records_of(&service.spec).is_empty()
 }
 
 fn needs(state: &State, task: &Task) -> Vec<Need> {
@@ -244,10 +188,11 @@ fn mounted(state: &State, task: &Task) -> Vec<Need> {
     let named = task.spec.mounts().iter().filter_map(|mount| {
         let is_own = !mount.read_only
             && !mount.source.contains(".Task.Slot")
-            && excludes_siblings(&task.spec, &task.host_ports);
+            && is_one_per_node(&task.spec, &task.host_ports);
         Some((replica.bound_volume(mount)?, is_own))
     });
-    let anonymous = service.into_iter().flat_map(|service| anonymous_paths(service, &task.spec));
+    let anonymous =
+        service.into_iter().flat_map(|service| Footprint::of_task(service, task).anonymous_paths());
     let anonymous = anonymous.map(|path| (replica.anonymous_volumes().name(path), false));
     let host_paths = Volume::host_path_records(&task.service_labels, &task.spec);
     let need = |(name, is_own): (String, bool)| {
@@ -310,7 +255,7 @@ pub fn locate_service(state: &State, spec: &ServiceSpec) -> Result<Option<Locati
 
 /// Returns the volume record names needed by a service's first replica and current tasks.
 pub fn service_records(state: &State, service: &Service) -> BTreeSet<String> {
-    if !has_bound_volumes(service) {
+    if !Footprint::of(service).has_local_data() {
         return BTreeSet::new();
     }
     let first = first_task(state, &service.spec);

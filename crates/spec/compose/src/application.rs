@@ -39,12 +39,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-/// Network attachment option that sets the container's MAC address. Docker's network drivers use the same
-/// key.
-pub const OPTION_MAC: &str = "com.docker.network.endpoint.macaddress";
-/// Network attachment option for a comma-separated list of link-local addresses.
-pub const OPTION_LINK_LOCAL: &str = "gantry.endpoint.link-local";
-
 /// The cluster objects that make up an application.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Application {

@@ -6,7 +6,8 @@
 //!
 //! Kinds are registered in `gantry_planner::kinds`. This crate defines the kinds that clients also need:
 //! [`application`], [`backup_config`], [`release`], [`certificate`], [`reservation`], [`silence`],
-//! [`volume`] and [`volume_move`]. The [`constraint`] module evaluates placement constraints.
+//! [`volume`] and [`volume_move`]. The [`constraint`] module evaluates placement constraints, and
+//! [`footprint`] says whether a service's tasks may overlap or move.
 //!
 //! # Examples
 //!
@@ -28,6 +29,7 @@ pub mod catalog;
 pub mod certificate;
 mod cluster_volume;
 pub mod constraint;
+pub mod footprint;
 pub mod git_repository;
 pub mod ingress_config;
 pub mod node_pool;

@@ -60,8 +60,7 @@ fn clear_slot(draft: &mut Draft<'_>, task: &Task) -> bool {
 fn leaving(draft: &Draft<'_>, service: &Service) -> StoppingTasks {
     let mut leaving = StoppingTasks::new();
     for task in draft.state.tasks_of_service(&service.id) {
-        let is_active_member = task.member.is_some() && task.desired_state > TaskState::Ready;
-        let is_to_go = !wanted(task) || is_in_the_way(service, task) || is_active_member;
+        let is_to_go = !wanted(task) || is_in_the_way(service, task);
         if is_placed(task) && !task.status.state.is_terminal() && is_to_go {
             leaving.entry(slot_of(task)).or_default().push(Arc::clone(task));
         }
@@ -84,8 +83,8 @@ fn time_has_come(draft: &mut Draft<'_>, task: &Task) -> bool {
 /// Returns whether another container in the slot must exit before `task` can start.
 ///
 /// Once `task` is scheduled, containers on a lost node are ignored, because their exit would never be
-/// reported. Containers that keep serving until `task` runs, as in a drain or a start-first update, are also
-/// ignored.
+/// reported. Containers that may keep serving until `task` runs, as in a drain or a start-first update, are
+/// also ignored.
 fn slot_is_busy(draft: &mut Draft<'_>, task: &Task, leaving: &StoppingTasks) -> bool {
     // Count only older tasks. Otherwise two tasks would wait for each other forever.
     let older = |other: &&Arc<Task>| (&other.created_at, &other.id) < (&task.created_at, &task.id);

@@ -5,10 +5,10 @@ use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::status::is_up_to_date;
-use crate::volume;
 use gantry_model::id::NodeId;
 use gantry_model::service::Service;
 use gantry_model::task::TaskState;
+use gantry_resources::footprint::Footprint;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Reconciles a replicated service to `replicas` tasks.
@@ -99,7 +99,7 @@ fn remove_slots<'s>(
     if count == 0 {
         return BTreeSet::new();
     }
-    let has_volumes = volume::has_bound_volumes(service);
+    let has_volumes = Footprint::of(service).has_local_data();
     let mut on_node: HashMap<&NodeId, usize> = HashMap::new();
     let mut ranked = Vec::with_capacity(occupied.len());
     for (key, slot) in occupied {

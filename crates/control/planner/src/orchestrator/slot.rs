@@ -264,7 +264,7 @@ pub fn reconcile(
             }
             // If a lost node returns and is also assigned the new task, the old container must stop first
             // because both may write to the same volume.
-            let waits = unfit == Fitness::Lost || has_fixed_address(current) || volume::is_exclusive(service);
+            let waits = unfit == Fitness::Lost || update::is_exclusive(service);
             let start = if waits { Start::AfterOthers } else { Start::Now };
             fill(draft, service, key, Some(slot), start);
         }
@@ -309,12 +309,6 @@ fn regained(
     stays.then_some(place)
 }
 
-/// Returns whether a task requests a static IP address. On a node-local network, the old task must stop
-/// first, because nothing else prevents an address conflict.
-fn has_fixed_address(task: &Task) -> bool {
-    task.spec.networks.iter().any(|network| !network.addresses.is_empty())
-}
-
 fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, current: &Task) -> bool {
     if outgoing.status.state != TaskState::Running || volume::is_displaced(&draft.state, outgoing) {
         return true;
@@ -331,9 +325,7 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
     }
     // A task on a lost node can still be kept until a replacement has started.
     let is_replaced = is_lost && current.status.state >= TaskState::Running;
-    let waits_for_it = current.desired_state == TaskState::Ready && current.status.state == TaskState::Ready;
-    let frees_address = waits_for_it && !is_lost && has_fixed_address(outgoing);
-    if is_replaced || frees_address || update::makes_way(draft, service, outgoing, current) {
+    if is_replaced || update::makes_way(draft, service, outgoing, current) {
         return true;
     }
     let drained =

@@ -19,13 +19,14 @@ use crate::index::wanted;
 use crate::scheduler::{waits_for_port, waits_for_quota};
 use crate::state::State;
 use crate::status::is_up_to_date;
-use crate::{validate, volume};
+use crate::validate;
 use gantry_model::container::Mount;
 use gantry_model::service::{
     FailureAction, Lifecycle, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
 use gantry_model::task::{PendingCause, Task, TaskState};
 use gantry_resources::application::{Application, LABEL_STACK};
+use gantry_resources::footprint::Footprint;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -153,20 +154,33 @@ pub fn monitor_period(service: &Service) -> Option<Duration> {
 
 /// Returns whether `old` must exit before a newer task in its slot can start.
 pub fn is_in_the_way(service: &Service, old: &Task) -> bool {
-    config_of(service).order() == UpdateOrder::StopFirst && !is_up_to_date(service, old)
+    is_exclusive(service)
+        || config_of(service).order() == UpdateOrder::StopFirst && !is_up_to_date(service, old)
+}
+
+/// Returns whether a slot's tasks must never overlap, be it in an update or in a drain.
+pub fn is_exclusive(service: &Service) -> bool {
+    !must_overlap(service) && Footprint::of(service).may_overlap().is_err()
+}
+
+fn must_overlap(service: &Service) -> bool {
+    hands_over_state(service) || service.staged_update.is_some()
 }
 
 /// Returns whether to stop task `old` now so that task `new` can start.
 ///
-/// If `old` blocks `new`, `old` is stopped when `new` is ready or when `new` has waited `PLACEMENT_TIMEOUT`
-/// for a node. If `new` is waiting for quota or a volume, returns `false`, because stopping `old` would not
-/// help.
+/// If `old` blocks `new`, `old` is stopped when `new` is ready. An outdated task is also stopped when `new`
+/// has waited `PLACEMENT_TIMEOUT` for a node. If `new` is waiting for quota or a volume, returns `false`,
+/// because stopping `old` would not help.
 pub fn makes_way(draft: &mut Draft<'_>, service: &Service, old: &Task, new: &Task) -> bool {
-    (is_in_the_way(service, old) || !is_up_to_date(service, old) && waits_for_port(&draft.state, new, old))
+    let is_outdated = !is_up_to_date(service, old);
+    (is_in_the_way(service, old) || is_outdated && waits_for_port(&draft.state, new, old))
         && !waits_for_quota(new)
         && new.status.pending_cause != Some(PendingCause::Volume)
         && match new.status.state {
-            TaskState::New | TaskState::Pending => draft.passed(new.created_at, PLACEMENT_TIMEOUT),
+            TaskState::New | TaskState::Pending => {
+                is_outdated && draft.passed(new.created_at, PLACEMENT_TIMEOUT)
+            }
             state => state >= TaskState::Ready && !state.is_terminal(),
         }
 }
@@ -176,9 +190,9 @@ pub fn config_of(service: &Service) -> UpdateConfig {
     let spec = &service.spec;
     let config = if is_rolling_back(service) { &spec.rollback_config } else { &spec.update_config };
     let mut config = config.clone().unwrap_or_else(UpdateConfig::standard);
-    if hands_over_state(service) || service.staged_update.is_some() {
+    if must_overlap(service) {
         config.order = Some(UpdateOrder::StartFirst);
-    } else if volume::is_exclusive(service) || !service.members.is_empty() {
+    } else if is_exclusive(service) {
         config.order = Some(UpdateOrder::StopFirst);
     }
     config
@@ -211,11 +225,7 @@ fn updated<'s>(service: &Service, slot: &'s Slot) -> impl Iterator<Item = &'s Ta
 /// Returns whether a task counts as failed because it is unhealthy. Returns `false` if the service writes
 /// data, because the task may be in the middle of a data migration.
 fn fails_health_check(service: &Service, task: &Task) -> bool {
-    task.is_unhealthy() && !writes_data(service)
-}
-
-fn writes_data(service: &Service) -> bool {
-    service.spec.task_template.writes_data() || volume::is_exclusive(service)
+    task.is_unhealthy() && !Footprint::of(service).writes_data()
 }
 
 fn failed_early(service: &Service, task: &Task, monitor: Duration) -> bool {
@@ -283,7 +293,7 @@ fn rollback_hazard(
             Some(old) if was_migrated(state, service, old) => {
                 Some("another service was also updated, and its new version has written to this service's data")
             }
-            _ if writes_data(service) && !last_writer.as_ref().is_some_and(is_old) => {
+            _ if Footprint::of(service).writes_data() && !last_writer.as_ref().is_some_and(is_old) => {
                 Some("the new version may have written to the service's data")
             }
             _ => None,

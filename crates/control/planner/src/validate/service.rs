@@ -20,6 +20,7 @@ use gantry_model::service::{LIFECYCLE_LABEL, Lifecycle, ResourceRequirements};
 use gantry_model::task_template;
 use gantry_model::task_volume::SIZE_LABEL;
 use gantry_model::team::named_owner;
+use gantry_resources::footprint::{Footprint, Obstacle};
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -112,9 +113,9 @@ fn check_keeps_volume(
     if let Some(reason) = volume::change::refusal(state, existing, wanted) {
         return spec(reason);
     }
-    let had_own =
-        |shared: &&str| volume::is_spread(&existing.spec) && volume::has_own_copy(state, existing, shared);
-    if let Some(shared) = volume::shared_by_replicas(wanted).filter(had_own) {
+    let (old, new) = (Footprint::of(existing), Footprint::of_spec(wanted));
+    let had_own = |shared: &&str| old.is_one_per_node() && volume::has_own_copy(state, existing, shared);
+    if let Some(shared) = new.shared_volume().filter(had_own) {
         return spec(format!(
             "this update would make all replicas write to the first replica's volume. Currently each \
              replica runs on a separate node and has its own volume {shared}. The update removes the \
@@ -122,14 +123,13 @@ fn check_keeps_volume(
              port). To apply the update anyway, scale the service to 1 first"
         ));
     }
-    let is_spread =
-        matches!(wanted.mode, ServiceMode::Replicated { replicas: 2.. }) && volume::is_spread(wanted);
+    let is_spread = matches!(wanted.mode, ServiceMode::Replicated { replicas: 2.. }) && new.is_one_per_node();
     let is_lost = |shared: &&str| {
         is_spread
             && wanted.task_template.mounts().iter().any(|mount| mount.source == *shared)
             && !volume::has_own_copy(state, existing, shared)
     };
-    match volume::shared_by_replicas(&existing.spec).filter(is_lost) {
+    match old.shared_volume().filter(is_lost) {
         Some(shared) => spec(format!(
             "the replicas share the volume {shared}, so the replicas must run on the same node. A limit of \
              one replica per node or a fixed host port would force the replicas onto separate nodes. To \
@@ -442,18 +442,19 @@ fn plugin_volume_warning(wanted: &ServiceSpec) -> Option<String> {
     ))
 }
 
-/// Warns if two containers would write to the same data.
+/// Warns if the update order is overridden, or if the replicas write to the same volume.
 fn data_warning(wanted: &ServiceSpec) -> Option<String> {
     let starts_first =
         wanted.update_config.as_ref().is_some_and(|config| config.order() == UpdateOrder::StartFirst);
-    if let Some(source) = volume::exclusive_source(wanted).filter(|_| starts_first) {
-        return Some(format!(
-            "update order start-first has no effect, because the old container and the new container would \
-             both write to {source}. If the service only reads from {source}, make the mount read-only to \
-             allow start-first"
-        ));
+    let footprint = Footprint::of_spec(wanted);
+    if let Some(obstacle) = footprint.may_overlap().err().filter(|_| starts_first) {
+        let remedy = match obstacle {
+            Obstacle::ExclusiveData(_) => ". If the service only reads from it, make the mount read-only",
+            _ => "",
+        };
+        return Some(format!("update order start-first has no effect, because {obstacle}{remedy}"));
     }
-    let shared = volume::shared_by_replicas(wanted)?;
+    let shared = footprint.shared_volume()?;
     Some(format!(
         "all replicas write to the volume {shared}, so all replicas run on the node that stores the \
          volume. To give each replica a new, empty volume of its own, name the volume \

@@ -3,7 +3,7 @@
 use super::{ValidationError, spec};
 use crate::plan_spec::{PlanSpecs, StatefulSpec, timetable};
 use crate::state::State;
-use crate::{affinity, staging, volume};
+use crate::{affinity, staging};
 use gantry_model::container::Mount;
 use gantry_model::function::Function;
 use gantry_model::http_ingress::is_scaled;
@@ -11,6 +11,7 @@ use gantry_model::service::{LIFECYCLE_LABEL, Lifecycle, Service, ServiceMode, Se
 use gantry_model::update_strategy::StrategyKind;
 use gantry_model::{job, member};
 use gantry_resources::backup_config::{self, BackupConfig};
+use gantry_resources::footprint::Footprint;
 use gantry_resources::volume::Volume;
 
 /// Each member and each of its steps is stored in the service.
@@ -109,7 +110,7 @@ fn check_plans(state: &State, wanted: &ServiceSpec, plans: &PlanSpecs) -> Result
     if backup.command.is_some() {
         return Ok(());
     }
-    if let Some(shared) = volume::shared_by_replicas(wanted) {
+    if let Some(shared) = Footprint::of_spec(wanted).shared_volume() {
         return spec(format!(
             "cannot back up the volume {shared}, because the other replicas write to it while one is stopped. Set \
              backup.command and backup.restore-command instead"

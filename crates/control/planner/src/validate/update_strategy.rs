@@ -2,11 +2,11 @@
 
 use super::{ValidationError, spec};
 use crate::allocator::declared_ports;
-use crate::{staging, volume};
+use crate::staging;
 use gantry_model::http_ingress::{self, HttpIngressService};
-use gantry_model::job;
-use gantry_model::service::{PortConfig, PublishMode, Service, ServiceMode, ServiceSpec};
+use gantry_model::service::{PortConfig, Service, ServiceSpec};
 use gantry_model::update_strategy::{STRATEGY_LABEL, StrategyKind, UpdateStrategy};
+use gantry_resources::footprint::{Footprint, Obstacle};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that a service, and the update from `existing` if there is one, can use the requested strategy.
@@ -15,7 +15,7 @@ pub(super) fn check(wanted: &ServiceSpec, existing: Option<&Service>) -> Result<
     if kind == StrategyKind::Rolling {
         return Ok(());
     }
-    match obstacle(wanted).or_else(|| update_obstacle(existing?, wanted)) {
+    match obstacle(Footprint::of_spec(wanted), wanted).or_else(|| update_obstacle(existing?, wanted)) {
         Some(reason) => spec(format!(
             "service {} cannot use a {kind} update: {reason}. To use a rolling update, set the label \
              {STRATEGY_LABEL}=rolling",
@@ -25,31 +25,11 @@ pub(super) fn check(wanted: &ServiceSpec, existing: Option<&Service>) -> Result<
     }
 }
 
-/// Returns why tasks of this spec cannot run next to another version.
-fn obstacle(spec: &ServiceSpec) -> Option<String> {
-    let (template, networks) = (&spec.task_template, spec.effective_networks());
-    let host = template.container_spec.as_ref().and_then(|container| container.host.as_ref());
-    let reason = if spec.mode.is_job() || job::is_job(spec) {
-        "a job receives no traffic"
-    } else if spec.mode == ServiceMode::Global {
-        "a global service runs only one task on each node"
-    } else if template.singleton {
-        "a singleton never runs two tasks at the same time"
-    } else if !template.handover.is_empty() {
-        "with handover, a new task takes over from the old one as soon as it starts"
-    } else if spec.ports().iter().any(|port| port.publish_mode == PublishMode::Host) {
-        "traffic to a host-mode port cannot be switched between versions"
-    } else if networks.iter().any(|network| network.target == "host")
-        || host.is_some_and(|host| !host.network_mode.is_empty())
-    {
-        "both versions would share a network namespace"
-    } else if networks.iter().any(|network| !network.addresses.is_empty()) {
-        "both versions would need the same static IP address"
-    } else {
-        let source = volume::exclusive_source(spec).filter(|_| !spec.is_stopped())?;
-        return Some(format!("both versions would write to {source}"));
-    };
-    Some(reason.to_owned())
+/// Returns why tasks cannot run next to another version.
+fn obstacle(footprint: Footprint<'_>, spec: &ServiceSpec) -> Option<String> {
+    // Stopping the replicas that share a volume must not make that volume exclusive.
+    let applies = |it: &Obstacle<'_>| !(spec.is_stopped() && matches!(it, Obstacle::ExclusiveData(_)));
+    footprint.may_stage().err().filter(applies).map(|obstacle| obstacle.to_string())
 }
 
 /// Returns why the stable version could not keep serving. Virtual IPs, ports and routes belong to the service
@@ -64,12 +44,13 @@ fn update_obstacle(existing: &Service, wanted: &ServiceSpec) -> Option<String> {
     let is_kept = |old: &PortConfig| {
         wanted.ports().iter().any(|new| (new.protocol, new.target_port) == (old.protocol, old.target_port))
     };
-    let reason = if let Some(reason) = obstacle(stable) {
+    // An update that is already staged must stay changeable, whatever volumes its tasks have reported.
+    let footprint = match existing.staged_update {
+        Some(_) => Footprint::of_spec(stable),
+        None => Footprint::of(existing).with_spec(stable),
+    };
+    let reason = if let Some(reason) = obstacle(footprint, stable) {
         return Some(reason);
-    } else if existing.staged_update.is_none()
-        && volume::is_exclusive(&staging::stable_service(existing, &staged))
-    {
-        "both versions would write to the image's anonymous volumes"
     } else if networks(stable) != networks(wanted) {
         "both versions must use the same networks"
     } else if !stable.ports().iter().all(is_kept) {

@@ -1,11 +1,12 @@
 //! Detects service changes that would leave existing data behind.
 
-use super::{anonymous_paths, is_spread, record, shared_by_replicas};
+use super::record;
 use crate::state::State;
 use gantry_model::container::{Mount, clean_path};
 use gantry_model::service::{Service, ServiceMode, ServiceSpec};
 use gantry_model::task_volume::Replica;
 use gantry_resources::application::LABEL_SERVICE;
+use gantry_resources::footprint::Footprint;
 use gantry_resources::volume::Volume;
 
 /// A volume or a host path that the first replica of a service writes to.
@@ -34,7 +35,7 @@ fn data<'s>(state: &State, service: &'s Service, spec: &'s ServiceSpec) -> Vec<D
         };
         Some(Data { name, mount_point: &mount.target, is_anonymous: mount.is_anonymous() })
     });
-    let anonymous = anonymous_paths(service, template).map(|path| Data {
+    let anonymous = Footprint::of(service).with_spec(spec).anonymous_paths().map(|path| Data {
         name: replica.anonymous_volumes().name(path),
         mount_point: path,
         is_anonymous: true,
@@ -96,14 +97,15 @@ pub fn warnings(state: &State, old: &Service, new: &ServiceSpec) -> Vec<String> 
 /// records, so it also works after the service was scaled to zero or removed.
 pub(crate) fn sharing_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let has_second = |name: &str| has_data(state, &Volume::slot_record(name, 2));
-    if let Some(name) = shared_by_replicas(spec).filter(|name| has_second(name)) {
+    if let Some(name) = Footprint::of_spec(spec).shared_volume().filter(|name| has_second(name)) {
         return Some(format!(
             "all replicas will share the first replica's volume {name}. The other replicas will no longer \
              use their own instances of the volume. To keep a separate volume for each replica, allow only \
              one replica per node"
         ));
     }
-    let is_spread = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && is_spread(spec);
+    let is_spread = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })
+        && Footprint::of_spec(spec).is_one_per_node();
     let mounts = spec.task_template.mounts().iter().filter(|mount| is_spread && mount.is_writable_data());
     let name = mounts.map(|mount| &mount.source).find(|name| has_data(state, name) && !has_second(name))?;
     Some(format!(

@@ -7,12 +7,13 @@ use crate::index::is_live;
 use crate::object::{Object, ObjectRef};
 use crate::scheduler::why_not;
 use crate::state::State;
-use crate::volume::{has_bound_volumes, locate, record_names, required_node};
+use crate::volume::{locate, record_names, required_node};
 use gantry_model::node::Node;
 use gantry_model::service::{HostOptions, STOPPED_CONSTRAINT, Service, TaskSpec};
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::task_volume::Replica;
+use gantry_resources::footprint::Footprint;
 use gantry_resources::volume::Volume;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -86,7 +87,9 @@ impl Group {
         let here: BTreeSet<String> = here.map(|record| record.metadata.name.clone()).collect();
         let mut rest: Vec<(Task, Vec<String>)> = Vec::new();
         for service in state.services().iter().filter(|service| !service.spec.mode.is_by_node()) {
-            if has_bound_volumes(service) || companions(&service.spec.task_template).next().is_some() {
+            if Footprint::of(service).has_local_data()
+                || companions(&service.spec.task_template).next().is_some()
+            {
                 let live = state.tasks_of_service(&service.id).filter(|task| is_live(task));
                 for task in live.map(|task| Task::clone(task)).chain(probes(service, &here)) {
                     let records = record_names(state, &task);

@@ -209,6 +209,20 @@ fn a_rebalance_spreads_stateless_tasks_and_leaves_data_alone() {
 }
 
 #[test]
+fn a_rebalance_leaves_a_service_on_the_host_network_alone() {
+    let mut world = cluster(1, 1);
+    let mut spec = replicated("web", 2);
+    spec.task_template.networks.push(Default::default());
+    spec.task_template.networks[0].target = "host".into();
+    let web = world.create(spec);
+    world.until("both replicas run", |world| world.spread(&web) == [2]);
+    world.add_node(2);
+    let status = world.rebalance(std::slice::from_ref(&web));
+    assert_eq!(world.spread(&web), [2, 0]);
+    assert!(status.skipped["web"].contains("host network"), "{status:?}");
+}
+
+#[test]
 fn a_rebalance_keeps_zones_even() {
     let mut world = cluster(2, 1);
     let set_zone = |world: &mut World, number, zone: &str| {

@@ -440,7 +440,7 @@ fn versions_that_cannot_run_side_by_side_are_rejected() {
     check(&web, "published ports", |spec| spec.endpoint_spec = None);
     check(&web, "same port", |spec| label(spec, "gantry.http.port", "8080"));
     web.put(Service { anonymous_volumes: vec!["/data".into()], ..web.service() });
-    check(&web, "anonymous volumes", |_| ());
+    check(&web, "anonymous volume at /data", |_| ());
 }
 
 #[test]

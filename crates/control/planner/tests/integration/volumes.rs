@@ -31,6 +31,14 @@ pub fn with_volumes(name: &str, replicas: u64, volumes: &[&str]) -> ServiceSpec 
     spec
 }
 
+fn on_nfs(mut spec: ServiceSpec) -> ServiceSpec {
+    for mount in &mut spec.task_template.container_spec.as_mut().expect("a container").mounts {
+        let driver = mount.volume_options.get_or_insert_default().driver_config.get_or_insert_default();
+        driver.options.insert("type".into(), "nfs".into());
+    }
+    spec
+}
+
 fn start_first(spec: &mut ServiceSpec) {
     spec.update_config =
         Some(UpdateConfig { order: Some(UpdateOrder::StartFirst), ..UpdateConfig::standard() });
@@ -94,6 +102,33 @@ fn an_update_that_cannot_run_beside_the_data_leaves_the_old_task_running() {
     world.steps(30);
     assert!(reason(&world).contains("scheduling constraints not satisfied"), "{}", world.table());
     assert_eq!(Vec::from_iter(world.running(&db).iter().map(|task| &task.id)), [&before[0].id]);
+}
+
+#[test]
+fn a_drain_stops_a_writer_on_shared_storage_before_its_replacement_starts() {
+    let mut world = World::new(2);
+    let db = run(&mut world, on_nfs(with_volumes("db", 1, &["data"])));
+    assert_eq!(nodes_of(&world, &db), [node(1)]);
+    world.change_node(1, |node| node.spec.availability = Availability::Drain);
+    world.until("it runs on the other node", |world| {
+        let has_started = |state| matches!(state, TaskState::Starting | TaskState::Running);
+        let writers = world.state.tasks_of_service(&db).filter(|task| has_started(task.status.state));
+        assert!(writers.count() <= 1, "{}", world.table());
+        nodes_of(world, &db) == [node(2)]
+    });
+}
+
+#[test]
+fn a_writer_on_shared_storage_survives_an_outage_if_no_other_node_can_run_it() {
+    let mut world = World::new(2);
+    world.change_node(2, |node| node.spec.availability = Availability::Pause);
+    let db = run(&mut world, on_nfs(with_volumes("db", 1, &["data"])));
+    let before = world.running(&db)[0].id.clone();
+    world.lose(1);
+    world.steps(120);
+    world.regain(1);
+    world.steps(8);
+    assert_eq!(Vec::from_iter(world.running(&db).iter().map(|task| &task.id)), [&before]);
 }
 
 #[test]

@@ -82,7 +82,8 @@ fn inherited_targets<'a>(subject: &ServiceContext<'a>, image_volumes: &'a [Strin
 /// API socket of the node that runs the task.
 const API_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
-fn is_api_socket(mount: &Mount) -> bool {
+/// Returns whether the mount asks for the API socket.
+pub fn is_api_socket(mount: &Mount) -> bool {
     mount.kind == MountKind::Bind && API_SOCKETS.contains(&mount.source.as_str())
 }
 

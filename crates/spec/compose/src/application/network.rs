@@ -1,7 +1,7 @@
 //! Converts a service's networks, aliases and published ports.
 
 use super::mounts::is_pinned;
-use super::{Diagnostics, OPTION_LINK_LOCAL, OPTION_MAC, ServiceContext, has_network};
+use super::{Diagnostics, ServiceContext, has_network};
 use crate::model::{Attachment, DeployMode, EndpointMode, NetworkMode, Port, PortMode, Protocol};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{
@@ -126,7 +126,7 @@ fn link_options(
         ),
         () if !is_mac(mac) => notes.refuse(path, format!("{mac:?} is not a valid unicast MAC address")),
         () if has_several(subject) => notes.refuse(path, several),
-        () => drop(options.insert(OPTION_MAC.to_owned(), mac.clone())),
+        () => drop(options.insert(NetworkAttachmentConfig::OPTION_MAC.to_owned(), mac.clone())),
     }
     let (path, local) = (subject.path(&format!("networks.{key}.link_local_ips")), &attachment.link_local_ips);
     match local.iter().find(|text| link_local(text).is_none()) {
@@ -142,7 +142,7 @@ fn link_options(
                     ),
                 );
             }
-            options.insert(OPTION_LINK_LOCAL.to_owned(), local.join(","));
+            options.insert(NetworkAttachmentConfig::OPTION_LINK_LOCAL.to_owned(), local.join(","));
         }
     }
     options
@@ -161,12 +161,6 @@ pub fn link_local(text: &str) -> Option<IpAddr> {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     })
-}
-
-/// Returns whether any attachment has a static MAC or link-local address.
-pub fn has_link_address(networks: &[NetworkAttachmentConfig]) -> bool {
-    let mut options = networks.iter().flat_map(|network| network.driver_opts.keys());
-    options.any(|name| name == OPTION_MAC || name == OPTION_LINK_LOCAL)
 }
 
 /// Returns the aliases that other services give this service in their `links`. Every container on the network

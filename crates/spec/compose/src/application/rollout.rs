@@ -1,11 +1,10 @@
 //! Converts a service's mode, resources, placement, restart policy and update strategy.
 
 use super::container::nanos;
-use super::network::has_link_address;
-use super::{Diagnostics, Image, ServiceContext, extension};
+use super::{Diagnostics, Image, ServiceContext, extension, mounts};
 use crate::model::{
-    Deploy, DeployMode, FailureAction as OnFailure, MountKind, Order, PortMode, Resource, Restart,
-    RestartCondition as Condition, RestartPolicy, Test, Update,
+    Deploy, DeployMode, FailureAction as OnFailure, Order, Resource, Restart, RestartCondition as Condition,
+    RestartPolicy, Test, Update,
 };
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::job::is_singleton;
@@ -16,6 +15,7 @@ use gantry_model::service::{
     PlacementPreference, ResourceRequirements, RestartCondition, ServiceMode, ServiceSpec, SpreadOver,
     TaskResources, TaskRestartPolicy, UpdateConfig, UpdateOrder,
 };
+use gantry_resources::footprint::Footprint;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -35,11 +35,11 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
     extension::name_services(subject, &mut spec.labels);
     spec.mode = mode(subject, &deploy, notes);
     extension::check(subject, spec, notes);
+    spec.task_template.resources = resources(subject, &deploy, notes);
     if !spec.mode.is_job() {
-        let is_alone = !may_overlap(subject)
-            || has_link_address(&spec.task_template.networks)
-            || spec.is_stateful()
-            || is_singleton(spec) == Ok(true);
+        // In the spec, a read-only API socket looks the same as a writable one.
+        let is_alone = Footprint::of_spec(spec).may_overlap_by_default().is_err()
+            || subject.service.volumes.iter().any(|mount| mounts::is_api_socket(mount) && !mount.read_only);
         let usual = if is_alone { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst };
         spec.update_config = Some(update(subject, deploy.update_config.as_ref(), usual));
         spec.rollback_config = Some(UpdateConfig {
@@ -59,7 +59,6 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
         false => RestartCondition::Never,
     };
     let template = &mut spec.task_template;
-    template.resources = resources(subject, &deploy, notes);
     template.restart_policy = Some(restart(subject, deploy.restart_policy.as_ref(), usual));
     template.placement = placement(subject, &deploy);
     template.log_driver = subject
@@ -114,26 +113,6 @@ fn mode(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnostics) 
         }
         DeployMode::GlobalJob => ServiceMode::GlobalJob,
     }
-}
-
-/// Returns whether a service's old and new containers can run at the same time during an update. They cannot
-/// if the service uses something that needs exclusive access, such as a writable volume, a host port, a
-/// static address or a reserved GPU.
-fn may_overlap(subject: &ServiceContext<'_>) -> bool {
-    let service = subject.service;
-    let writes = service.volumes.iter().any(|mount| {
-        !mount.read_only && matches!(mount.kind, MountKind::Volume | MountKind::Bind | MountKind::Cluster)
-    }) || service.volumes_from.iter().any(|from| from.access.as_deref() != Some("ro"));
-    let wished = subject.facts.images.get(subject.key).is_some_and(|image| !image.volumes.is_empty());
-    let takes_port = service.ports.iter().any(|port| port.mode == Some(PortMode::Host));
-    let has_address = service
-        .networks
-        .values()
-        .flatten()
-        .any(|attachment| !attachment.ipv4_address.is_empty() || !attachment.ipv6_address.is_empty());
-    let reserved = service.deploy.as_ref().and_then(|deploy| deploy.resources.reservations.as_ref());
-    let reserves = reserved.is_some_and(|reserved| !reserved.generic_resources.is_empty());
-    !reserves && !writes && !wished && !takes_port && !has_address && service.network_mode.is_none()
 }
 
 /// Builds a service's update config. If the Compose file sets no update order, uses `order`. If the Compose

@@ -215,9 +215,14 @@ fn a_service_keeps_what_it_needs_when_it_is_replaced() {
     let order = |web: &str| of(web).update_config.and_then(|update| update.order);
     assert_eq!(order(""), Some(UpdateOrder::StartFirst));
     assert_eq!(order("volumes: ['vol:/v:ro']"), Some(UpdateOrder::StartFirst));
-    for alone in
-        ["volumes: ['vol:/v']", "network_mode: host", "networks: {default: {ipv4_address: 10.0.0.9}}"]
-    {
+    for alone in [
+        "volumes: ['vol:/v']",
+        "volumes: ['/var/run/docker.sock:/var/run/docker.sock']",
+        "network_mode: host",
+        "networks: {default: {ipv4_address: 10.0.0.9}}",
+        "devices: [/dev/ttyUSB0]",
+        "gpus: all",
+    ] {
         assert_eq!(order(alone), Some(UpdateOrder::StopFirst), "{alone}");
     }
     let restart = |web: &str| of(web).task_template.restart_policy.and_then(|policy| policy.condition);
