@@ -285,6 +285,17 @@ fn previews(it: &Fixture) {
     routes.sort();
     assert_eq!(routes, [format!("{name}.preview.test={name}_web"), "shop.test=shop_web".to_owned()]);
     assert_eq!(it.page(), "one");
+
+    // A repository that is being restored has no branches for a while.
+    let repository = it.nodes.path("repositories/shop/.git/refs");
+    std::fs::rename(repository.join("heads"), repository.join("lost")).expect("hide the branches");
+    wait::until("the manager has seen the empty repository", WAIT_TIMEOUT, || {
+        let status = cli.get("gantry/resources/git-repository/shop")?["Status"].to_string();
+        wait::that(status.contains("has no branch main"), status)
+    });
+    assert!(it.services().contains(&name) && cli.ok("volume ls -q").contains(&name));
+    std::fs::rename(repository.join("lost"), repository.join("heads")).expect("restore the branches");
+
     it.git("switch --quiet main");
     it.git("branch --quiet -D f/cart");
     await_removal();

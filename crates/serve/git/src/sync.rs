@@ -236,8 +236,9 @@ impl Sync<'_> {
             known.map(|it| it.reference.clone()).filter(|it| !it.starts_with(BRANCH)).collect()
         });
         let heads = remote.heads(&forks).await?;
+        // A repository that is being restored lists no branches. That must not remove the previews.
         if !heads.contains_key(&format!("{BRANCH}{}", spec.branch)) {
-            self.note(&SyncError::NoBranch(spec.branch.clone()));
+            return Err(SyncError::NoBranch(spec.branch.clone()));
         }
         Ok(heads)
     }
