@@ -48,6 +48,7 @@ impl Containers {
     /// Starts a stopped container's process. The caller must hold the operation lock.
     pub(super) fn launch<'a>(&'a self, container: &'a Arc<Container>) -> BoxFuture<'a, Result<LaunchedRun>> {
         Box::pin(async move {
+            self.restore_dirs(&container.record())?;
             // Connecting to the log endpoint may be slow, so do it before taking a start slot.
             let queue = self.processes.begin_forwarding(container).await?;
             self.context.starts.take(self.launch_now(container, queue)).await

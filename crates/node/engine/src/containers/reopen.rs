@@ -77,8 +77,8 @@ impl Containers {
 
     /// Recreates a container's directories if they were lost in a power failure shortly after the container
     /// was created. Creating a container syncs only the record to disk, so the record can survive without the
-    /// directories. The image store recreates the `upper` and `work` directories.
-    fn restore_dirs(&self, record: &Record) -> Result<()> {
+    /// directories. A user may also have deleted them. The image store recreates `upper` and `work`.
+    pub(super) fn restore_dirs(&self, record: &Record) -> Result<()> {
         let dir = self.context.container_dir(&record.id);
         if !dir.exists() {
             tracing::warn!(container = record.id.short(), "recreating missing container directory");

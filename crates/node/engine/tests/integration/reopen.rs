@@ -155,6 +155,18 @@ fn a_container_starts_after_a_power_failure_lost_its_directories() {
 }
 
 #[test]
+fn a_container_starts_after_its_directory_was_deleted() {
+    on_node(|node| async move {
+        let id = node.create("new", sh("echo started"), no_network()).await;
+        std::fs::remove_dir_all(node.path().join("data/containers").join(id.as_str())).unwrap();
+        node.engine.containers.start(&id).await.unwrap();
+        assert_eq!(node.ended(&id).await.code, 0);
+        assert_eq!(node.log(&id).await, "started\n");
+        node
+    });
+}
+
+#[test]
 fn halves_of_containers_are_swept() {
     on_node(|node| async move {
         let id = node.create("whole", sh("true"), no_network()).await;
