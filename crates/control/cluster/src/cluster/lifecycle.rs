@@ -340,7 +340,8 @@ impl Cluster {
     pub(super) async fn continue_at(&self, node: &Node, settings: Settings) -> Result<Manager> {
         let old = node.manager().ok_or_else(Error::not_manager)?;
         let present = old.store.description().clone();
-        if present.etcd.is_some() {
+        // Other managers may be alive. Only a new generation keeps their leader away from this node's log.
+        if present.etcd.is_some() || old.peers().iter().any(|peer| peer.node_id != settings.node_id) {
             return self.continue_with(node, settings, &old.store.newest(), present).await;
         }
         let (id, addr) = (settings.node_id.clone(), settings.advertise.clone());

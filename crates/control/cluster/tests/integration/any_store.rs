@@ -48,6 +48,7 @@ on_both_stores!(
     nodes_are_promoted_and_demoted_and_the_last_manager_stays,
     a_manager_leaves_only_when_forced_and_the_majority_stays,
     a_lost_majority_is_recovered_by_force_with_all_state,
+    a_follower_forces_a_new_cluster_while_the_others_are_alive,
     a_read_at_any_manager_sees_what_was_acknowledged_at_another,
 );
 
@@ -428,6 +429,24 @@ async fn a_lost_majority_is_recovered_by_force_with_all_state(store: Store) {
     one.wait_running("web", 3).await;
     let next = Machine::manager("next", &one).await;
     assert_eq!(next.cluster.service("web").await.expect("there too").spec.name, "web");
+}
+
+async fn a_follower_forces_a_new_cluster_while_the_others_are_alive(store: Store) {
+    let (one, two, three) = three(store).await;
+    one.cluster.create_service(service("web", "image", 3)).await.expect("create");
+    let nodes = two.cluster.nodes().await.expect("nodes");
+    let leader = nodes.iter().find(|it| it.manager_status.as_ref().is_some_and(|status| status.leader));
+    let follower = if leader.expect("a leader").id == two.id() { &three } else { &two };
+    follower.wait_running("web", 3).await;
+    let request = InitRequest { force_new_cluster: true, ..InitRequest::default() };
+    assert_eq!(follower.cluster.init(request).await.expect("recover"), follower.id());
+    follower.cluster.create_service(service("more", "image", 1)).await.expect("write");
+    follower.wait_running("more", 1).await;
+    until("the others are workers", WAIT_TIMEOUT, || async {
+        [&one, &two, &three].iter().filter(|it| it.cluster.info().control_available).count() == 1
+    })
+    .await;
+    follower.wait_running("web", 3).await;
 }
 
 async fn a_read_at_any_manager_sees_what_was_acknowledged_at_another(store: Store) {
