@@ -13,6 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Label that, when `true`, marks a volume as disposable. Such a volume does not pin its service to a node.
 pub const CACHE_LABEL: &str = "gantry.cache";
 
+/// Service label that, when `false`, lets a service move away from the directories that it bind-mounts.
+pub const PIN_LABEL: &str = "gantry.pin";
+
 /// Label that reserves disk space for a volume without limiting its size.
 pub const SIZE_LABEL: &str = "gantry.size";
 
@@ -259,15 +262,25 @@ impl TaskSpec {
 }
 
 impl ServiceSpec {
-    /// Returns whether two services in an application may write to the same volume or host path. Templates in
-    /// volume names are expanded for slot 1.
-    pub fn shares_data_with(&self, other: &Self) -> bool {
+    /// Returns the volumes and host paths that the first replica writes to through `mounts`.
+    pub fn writable_data<'m>(&self, mounts: impl IntoIterator<Item = &'m Mount>) -> BTreeSet<String> {
         let service_id = &ServiceId::default();
+        Replica { service_id, service_name: &self.name, labels: &self.labels, slot: 1 }.writable_data(mounts)
+    }
+
+    /// Returns the volumes, host paths and `volumes_from` entries that both services write to.
+    pub fn common_data(&self, other: &Self) -> BTreeSet<String> {
         let [own, others] = [self, other].map(|spec| {
-            let replica = Replica { service_id, service_name: &spec.name, labels: &spec.labels, slot: 1 };
-            replica.writable_data(spec.task_template.mounts())
+            let mut data = spec.writable_data(spec.task_template.mounts());
+            data.extend(spec.task_template.writable_volumes_from().cloned());
+            data
         });
-        !own.is_disjoint(&others) || self.task_template.may_alias(&other.task_template)
+        &own & &others
+    }
+
+    /// Returns whether two services in an application may write to the same data, even under different names.
+    pub fn shares_data_with(&self, other: &Self) -> bool {
+        !self.common_data(other).is_empty() || self.task_template.may_alias(&other.task_template)
     }
 }
 
@@ -397,8 +410,9 @@ impl Replica<'_> {
         self.expand(&mount.source, slot, node_id, hostname).filter(|_| mount.is_volume()).map(NamePattern)
     }
 
-    fn writable_data(&self, mounts: &[Mount]) -> BTreeSet<String> {
-        let sources = mounts.iter().filter(|mount| mount.is_writable_data()).filter_map(|it| self.source(it));
+    fn writable_data<'m>(&self, mounts: impl IntoIterator<Item = &'m Mount>) -> BTreeSet<String> {
+        let sources =
+            mounts.into_iter().filter(|mount| mount.is_writable_data()).filter_map(|it| self.source(it));
         sources.map(|source| source.trim_end_matches('/').to_owned()).collect()
     }
 

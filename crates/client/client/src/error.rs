@@ -254,6 +254,7 @@ fn hint(kind: ErrorKind) -> Option<&'static str> {
             "run `gantry login --cluster` to start a new session, or `gantry logout --cluster` to discard \
              the current session"
         }
+        ErrorKind::ConfirmationRequired => "to continue without that data, use --yes",
         ErrorKind::NoSuchImage
         | ErrorKind::NotFound
         | ErrorKind::DeploymentConflict

@@ -21,8 +21,8 @@ use std::io::Write;
 /// Service name used when the source has no Compose file.
 const SERVICE: &str = "web";
 
-/// How to deploy a source. Only `test` applies to one with a Compose file.
-#[derive(Debug, Default)]
+/// How to deploy a source. Only `test` and `confirmed` apply to one with a Compose file.
+#[derive(Debug, Clone, Default)]
 pub struct Options {
     /// The published port, optionally followed by `:` and the container port.
     pub publish: Option<String>,
@@ -32,6 +32,8 @@ pub struct Options {
     pub replicas: Option<u32>,
     /// Whether to build the stage `test` of each Dockerfile first.
     pub test: bool,
+    /// See [`up::Options::confirmed`].
+    pub confirmed: bool,
 }
 
 /// Builds and runs a source.
@@ -114,7 +116,8 @@ async fn deploy(
     if options.test {
         test_stage::run(&project, &mut origin.build_log, context).await?;
     }
-    up::run(project, &up::Options::exact(origin), context).await
+    up::run(project, &up::Options { confirmed: options.confirmed, ..up::Options::exact(origin) }, context)
+        .await
 }
 
 /// Returns the application's current published port, so that a redeployment can reuse it.

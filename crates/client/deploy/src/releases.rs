@@ -93,21 +93,21 @@ fn credentials(release: &Release, deployments: &Deployments<'_>) -> Result<BTree
     Ok(all)
 }
 
-/// Redeploys an earlier release as a new release, canceling any deployment in progress. Without a `number`,
-/// the managers choose the release.
-pub async fn roll_back(name: &str, number: Option<u64>, dry_run: bool, context: &Context) -> Result<()> {
+/// Redeploys an earlier release as a new release, canceling any deployment in progress. Without a release in
+/// `request`, the managers choose one. The registry credentials are filled in.
+pub async fn roll_back(name: &str, request: RollbackRequest, context: &Context) -> Result<()> {
     let deployments = Deployments::new(name, context);
     let send = async |body| context.client.call(RollBackApplication { name: name.into(), body }).await;
     // The release's images determine which credentials to send. The managers must not get the others.
-    let plan = send(RollbackRequest { release: number, dry_run: true, ..Default::default() }).await?;
+    let plan = send(RollbackRequest { dry_run: true, confirmed: true, ..request.clone() }).await?;
     let number = plan.restored_release.unwrap_or_default();
-    if dry_run {
+    if request.dry_run {
         context.output(format!("roll back to release {number}"));
         preview::report_plan(&plan, |_| false, context);
         return Ok(());
     }
     let registry_auth = credentials(&find(name, number, context).await?, &deployments)?;
-    let request = RollbackRequest { release: Some(number), registry_auth, dry_run: false };
+    let request = RollbackRequest { release: Some(number), registry_auth, ..request };
     let submitted = deployments.when_due(IfRunning::Cancel, async || send(request.clone()).await).await?;
     context.progress(format!("rolling back {name} to release {number}"));
     deployments.finish(&submitted).await?.report(context);

@@ -63,18 +63,14 @@ async fn is_elsewhere(path: &str, context: &Context) -> bool {
 /// If `remove` or `COMPOSE_REMOVE_ORPHANS` is set, returns all orphaned services. Otherwise, warns
 /// about them and returns an empty list. Setting `COMPOSE_IGNORE_ORPHANS` suppresses the warning.
 pub fn lost(project: &Project, services: &[Value], remove: bool, context: &Context) -> Vec<String> {
-    let is_on = |name: &str| {
-        let value = project.variables.get(name).map(String::as_str);
-        matches!(value, Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
-    };
     let named = |name: &String| service_name(&project.name, name);
     let known: BTreeSet<String> = project.services.keys().chain(project.disabled.keys()).map(named).collect();
     let lost = services.iter().filter(|service| !known.contains(service.text("Spec.Name")));
-    if remove || is_on("COMPOSE_REMOVE_ORPHANS") {
+    if remove || is_on(project, "COMPOSE_REMOVE_ORPHANS") {
         return lost.map(|service| service.text("Spec.Name").to_owned()).collect();
     }
     let names: Vec<&str> = lost.map(project::key).collect();
-    if !names.is_empty() && !is_on("COMPOSE_IGNORE_ORPHANS") {
+    if !names.is_empty() && !is_on(project, IGNORE_ORPHANS) {
         context.warn(format!(
             "found services that are not in the Compose files: {}; use --remove-orphans to remove \
              them",
@@ -82,6 +78,22 @@ pub fn lost(project: &Project, services: &[Value], remove: bool, context: &Conte
         ));
     }
     Vec::new()
+}
+
+/// Returns the names of the services that are not orphans, even if a deployment leaves them out.
+pub fn others(project: &Project, deployed: &[Value]) -> BTreeSet<String> {
+    let defined = project.services.keys().chain(project.disabled.keys());
+    // With this variable, several sets of files make up one project.
+    let ignored = deployed.iter().filter(|_| is_on(project, IGNORE_ORPHANS));
+    let ignored = ignored.map(|service| service.text("Spec.Name").to_owned());
+    defined.map(|key| service_name(&project.name, key)).chain(ignored).collect()
+}
+
+const IGNORE_ORPHANS: &str = "COMPOSE_IGNORE_ORPHANS";
+
+fn is_on(project: &Project, variable: &str) -> bool {
+    let value = project.variables.get(variable).map(String::as_str);
+    matches!(value, Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
 }
 
 /// Removes services that are no longer defined in the Compose files.

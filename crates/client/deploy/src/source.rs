@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A source tree on the local filesystem.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Source {
     /// Root directory of the source.
     pub dir: PathBuf,

@@ -28,7 +28,7 @@ use std::path::Path;
 const EDITOR_DIR: &str = "/run/gantry/dashboard";
 
 /// How to deploy a project. The defaults are those of `gantry up`.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Options {
     /// The services that the project was loaded for. Empty means all, which makes the deployment a release.
     pub services: Vec<String>,
@@ -46,6 +46,10 @@ pub struct Options {
     pub no_start: bool,
     /// Whether to remove services that the project does not define.
     pub remove_orphans: bool,
+    /// Whether to allow what looks like a second writer on a volume.
+    pub allow_shared_volumes: bool,
+    /// Whether a mount point may lose its data without the project naming another volume.
+    pub confirmed: bool,
     /// Whether to replace anonymous volumes with empty ones.
     pub renew_anon_volumes: bool,
     /// Overrides the stop grace period of replaced containers, in seconds.
@@ -410,6 +414,9 @@ impl Options {
         let request = DeployRequest {
             services: specs.into_iter().map(component).collect(),
             remove_first: removed.to_vec(),
+            other_services: resources::others(project, existing),
+            allow_shared_volumes: self.allow_shared_volumes,
+            confirmed: self.confirmed || self.renew_anon_volumes || self.dry_run,
             release_source: is_release.then(String::new),
             prune: !self.no_start,
             has_local_paths: facts.is_local,

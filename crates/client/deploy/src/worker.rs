@@ -10,6 +10,7 @@ use crate::{catalog, from_source, lifecycle, releases, removal, up};
 use gantry_client::build_progress::{self, BuildProgress, FAILURE_TAIL_LINES, Update};
 use gantry_client::host::Host;
 use gantry_endpoints::worker::{self, Action, Request, SOCKET};
+use gantry_resources::application::api::RollbackRequest;
 use gantry_resources::removal::VolumePolicy;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -40,7 +41,10 @@ async fn perform(name: String, action: Action, context: &Context) -> Result<()> 
         Action::Up { file, dry_run } => up::deploy_file(name, file, dry_run, context).await,
         Action::Checkout(checkout) => from_source::run_checkout(&name, &checkout, context).await,
         Action::Redeploy { release } => releases::redeploy(&name, release, context).await,
-        Action::Rollback { release } => releases::roll_back(&name, Some(release), false, context).await,
+        Action::Rollback { release, confirmed } => {
+            let request = RollbackRequest { release: Some(release), confirmed, ..Default::default() };
+            releases::roll_back(&name, request, context).await
+        }
         Action::Stop => lifecycle(lifecycle::Action::Stop).await,
         Action::Start => lifecycle(lifecycle::Action::Start).await,
         Action::Restart => lifecycle(lifecycle::Action::Restart).await,

@@ -3,6 +3,7 @@
 //! The API server admits a deployment, and the leader stores it with [`submit`]. From then on, [`Deployer`]
 //! depends only on the store, so the deployment survives client disconnects and leader changes.
 
+pub mod data;
 mod deployer;
 pub mod faults;
 pub mod objects;

@@ -30,6 +30,8 @@ pub enum ErrorKind {
     /// is still running, or it was submitted after this client read the application's state. A removal of
     /// data that the deployment needs is such a conflict too, unless it waits for a node that is down.
     DeploymentConflict,
+    /// The deployment would give a mount point empty or older data. It is accepted with `Confirmed`.
+    ConfirmationRequired,
     /// An unrecognized kind sent by a newer daemon.
     #[serde(other)]
     Unknown,

@@ -46,6 +46,9 @@ pub enum Action {
     Rollback {
         /// The number of the release.
         release: u64,
+        /// Whether mount points may get other data than they have now.
+        #[serde(default)]
+        confirmed: bool,
     },
     /// Stops the containers.
     Stop,

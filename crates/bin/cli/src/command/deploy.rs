@@ -2,6 +2,7 @@
 
 mod receive;
 
+use super::prompt;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table;
@@ -34,6 +35,9 @@ pub struct Arguments {
     /// Create a Git repository in DIR that deploys on push
     #[arg(long, value_name = "DIR", conflicts_with = "source")]
     receive: Option<String>,
+    /// Don't ask for confirmation if a mount point would get empty or older data
+    #[arg(short, long, conflicts_with = "receive")]
+    yes: bool,
     /// Only print errors and the application URL
     #[arg(short, long)]
     quiet: bool,
@@ -47,14 +51,19 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if let Some(dir) = &arguments.receive {
         return receive::prepare(dir, &arguments, context);
     }
-    let Arguments { name, publish, env, replicas, test, source, .. } = arguments;
+    let Arguments { name, publish, env, replicas, test, yes: confirmed, source, .. } = arguments;
     let source = Source::find(&source, name.as_deref())?;
     if arguments.show_dockerfile {
         table::out(&Recipe::find(&source.dir)?.dockerfile);
         return Ok(());
     }
-    let options = Options { publish, env, replicas: Some(replicas).filter(|count| *count != 1), test };
-    from_source::run(source, options, &context.quiet(arguments.quiet)).await
+    let replicas = Some(replicas).filter(|count| *count != 1);
+    let options = Options { publish, env, replicas, test, confirmed };
+    let context = context.quiet(arguments.quiet);
+    let run = async |confirmed| {
+        from_source::run(source.clone(), Options { confirmed, ..options.clone() }, &context).await
+    };
+    prompt::with_confirmation(confirmed, run).await
 }
 
 /// Returns the application name that `gantry deploy` would use for the current directory. Returns `None` if

@@ -64,8 +64,8 @@ impl Member {
                 Ok(())
             }
             Self::Replace { detach, force, to, service, member } => {
-                if !force && !prompt::confirmed(&question(&members(&service).await?, &member))? {
-                    return Err(Error::invalid(format!("member {member} was not replaced")));
+                if !force {
+                    confirm_replacement(&members(&service).await?, &member)?;
                 }
                 context.client.call(ReplaceMember { id: service.clone(), member, node: to }).await?;
                 plan::follow(&service, "replace", detach, context).await
@@ -74,15 +74,20 @@ impl Member {
     }
 }
 
-fn question(members: &[MemberView], member: &str) -> String {
+fn confirm_replacement(members: &[MemberView], member: &str) -> Result<()> {
     let is_other = |it: &&MemberView| it.name != member && it.slot.to_string() != member;
     let source = match members.iter().filter(is_other).any(|other| other.ready) {
         true => "It must get its data from the other members.",
         false => "WARNING: no other member is ready, so it has nowhere to get its data from.",
     };
-    format!(
-        "Member {member} will start with empty volumes. {source} The old data stays on its node.\nReplace it?"
-    )
+    let effect = format!("will start with empty volumes. {source} The old data stays on its node.");
+    if !prompt::is_interactive() {
+        return Err(Error::invalid(format!("member {member} {effect} To replace it, use --force")));
+    }
+    match prompt::confirmed(&format!("Member {member} {effect}\nReplace it?"))? {
+        true => Ok(()),
+        false => Err(Error::invalid(format!("member {member} was not replaced"))),
+    }
 }
 
 fn text(address: Option<IpAddr>) -> String {

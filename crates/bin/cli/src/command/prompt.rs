@@ -1,6 +1,7 @@
 //! Interactive prompts.
 
 use crate::error::{Error, Result};
+use gantry_api::error::ErrorKind;
 use rustix::termios::{LocalModes, OptionalActions};
 use std::io::{BufRead, IsTerminal, Write, stdin};
 
@@ -11,6 +12,27 @@ pub fn confirmed(question: &str) -> Result<bool> {
     let mut answer = String::new();
     stdin().lock().read_line(&mut answer).map_err(Error::io("read from stdin"))?;
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
+/// Runs a deployment, passing on whether the user has confirmed it. If the managers require a confirmation
+/// and there is a terminal, asks for it and runs the deployment again.
+pub async fn with_confirmation(yes: bool, deploy: impl AsyncFn(bool) -> Result<()>) -> Result<()> {
+    match deploy(yes).await {
+        Err(Error::Daemon { kind: Some(ErrorKind::ConfirmationRequired), message, .. })
+            if is_interactive() =>
+        {
+            if !confirmed(&format!("{message}\nContinue without that data?"))? {
+                return Err(Error::invalid("canceled; nothing was changed"));
+            }
+            deploy(true).await
+        }
+        result => result,
+    }
+}
+
+/// Returns whether a user can see and answer a prompt.
+pub fn is_interactive() -> bool {
+    stdin().is_terminal() && std::io::stdout().is_terminal()
 }
 
 /// Prompts for one line of input.

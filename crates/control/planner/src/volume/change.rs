@@ -8,6 +8,8 @@ use gantry_model::task_volume::Replica;
 use gantry_resources::application::LABEL_SERVICE;
 use gantry_resources::footprint::Footprint;
 use gantry_resources::volume::Volume;
+use std::collections::BTreeSet;
+use std::fmt;
 
 /// A volume or a host path that the first replica of a service writes to.
 struct Data<'s> {
@@ -78,19 +80,117 @@ pub(crate) fn refusal(state: &State, old: &Service, new: &ServiceSpec) -> Option
     ))
 }
 
-/// Returns a warning for each mount point whose data changes when `new` updates or replaces `old`.
-pub fn warnings(state: &State, old: &Service, new: &ServiceSpec) -> Vec<String> {
-    let inherits = old.spec.name == new.name && new.task_template.writable_volumes_from().next().is_some();
-    let replaced = dropped(state, old, new).into_iter().filter(|(_, mount)| mount.is_some() || inherits);
-    let warning = |(Data { name, mount_point, .. }, _)| {
-        format!(
-            "service {} will not see the data that {} had at {mount_point}. The data remains in {name} and \
-             is not copied. To keep using the data, mount {name} at {mount_point}",
-            new.name,
-            if old.spec.name == new.name { "it" } else { &old.spec.name }
+/// A mount point at which a service would no longer see data that still exists.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Switch {
+    /// The name of the service.
+    pub service: String,
+    /// The path in the container.
+    pub mount_point: String,
+    /// The volume or host path that has the data.
+    pub data: String,
+    /// Whether the new spec mounts something else there.
+    pub is_replaced: bool,
+    /// Whether the user has asked for this, by naming another volume or by removing a named one.
+    pub is_explicit: bool,
+}
+
+impl Switch {
+    fn implicit(spec: &ServiceSpec, mount: &Mount, data: String) -> Self {
+        let (service, mount_point) = (spec.name.clone(), mount.target.clone());
+        Self { service, mount_point, data, is_replaced: true, is_explicit: false }
+    }
+}
+
+impl fmt::Display for Switch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { service, mount_point, data, .. } = self;
+        write!(
+            f,
+            "service {service} will not see the data in {data} at {mount_point}. The data remains there and is \
+             not copied. To keep using it, mount {data} at {mount_point}"
         )
+    }
+}
+
+/// Returns the mount points whose data changes when `new` updates `old`, or replaces it under another name.
+pub fn switches(state: &State, old: &Service, new: &ServiceSpec) -> Vec<Switch> {
+    let is_same = old.spec.name == new.name;
+    let inherits = new.task_template.writable_volumes_from().next().is_some();
+    let all = dropped(state, old, new).into_iter().filter(|(_, mount)| is_same || mount.is_some());
+    let switch = |(data, mount): (Data<'_>, Option<&Mount>)| Switch {
+        service: new.name.clone(),
+        mount_point: data.mount_point.to_owned(),
+        is_replaced: mount.is_some() || inherits,
+        is_explicit: match mount {
+            // Two services that merely use the same path need not be related.
+            Some(mount) => !mount.is_anonymous() || !is_same && !data.is_anonymous,
+            None => inherits || !data.is_anonymous,
+        },
+        data: data.name,
     };
-    replaced.map(warning).collect()
+    all.map(switch).collect()
+}
+
+/// Returns the writable mounts of a service that does not exist yet whose volumes have no data, each with
+/// the first replica's volume.
+fn empty_volumes<'s>(state: &State, spec: &'s ServiceSpec) -> Vec<(&'s Mount, String)> {
+    let mounts = spec.task_template.mounts().iter().filter(|mount| mount.is_node_bound());
+    let named = mounts.filter_map(|mount| Some((mount, spec.writable_data([mount]).pop_first()?)));
+    named.filter(|(_, name)| !has_data(state, name)).collect()
+}
+
+/// Returns the volumes that a new service leaves behind because it ran before, and has since become stateful
+/// or ceased to be. The volume `data` is then `data-1` for the first member. `declared` are the volumes of the
+/// Compose files.
+pub(crate) fn stateful_switches(
+    state: &State,
+    spec: &ServiceSpec,
+    declared: &BTreeSet<String>,
+) -> Vec<Switch> {
+    let switch = |(mount, name): (&Mount, String)| {
+        let earlier = match spec.is_stateful() {
+            true => name.strip_suffix("-1").filter(|stem| declared.contains(*stem))?.to_owned(),
+            false => {
+                Some(format!("{name}-1")).filter(|it| declared.contains(&name) && !declared.contains(it))?
+            }
+        };
+        has_data(state, &earlier).then(|| Switch::implicit(spec, mount, earlier))
+    };
+    empty_volumes(state, spec).into_iter().filter_map(switch).collect()
+}
+
+/// Returns the anonymous volumes that an application without services would leave behind: those of a renamed
+/// service, and those whose mount point the image has changed. `is_other` recognizes the names of services
+/// that keep their volumes.
+pub(crate) fn anonymous_switches(
+    state: &State,
+    application: &str,
+    specs: &[&ServiceSpec],
+    is_other: impl Fn(&str) -> bool,
+) -> Vec<Switch> {
+    /// Splits `SERVICE_HASH_1`, which is how `gantry up` names them. The hash is that of the mount point.
+    fn parts(volume: &str) -> Option<(&str, &str)> {
+        volume.strip_suffix("_1")?.rsplit_once('_')
+    }
+    let used: BTreeSet<String> =
+        specs.iter().flat_map(|spec| spec.writable_data(spec.task_template.mounts())).collect();
+    let prefix = format!("{application}_");
+    let records = state.resources().all::<Volume>().map(|record| &record.metadata.name);
+    let unused: Vec<&String> = records
+        .filter(|name| name.starts_with(&prefix) && !used.contains(*name) && has_data(state, name))
+        .collect();
+    let switch = |spec: &ServiceSpec, (mount, name): (&Mount, String)| {
+        let (service, hash) = parts(&name).filter(|_| mount.is_anonymous())?;
+        let is_earlier = |(owner, other): (&str, &str)| match owner == service {
+            true => other.len() == hash.len(),
+            false => other == hash && !is_other(owner),
+        };
+        let earlier = unused.iter().find(|name| parts(name).is_some_and(is_earlier))?;
+        Some(Switch::implicit(spec, mount, String::clone(earlier)))
+    };
+    let all = specs.iter().flat_map(|spec| empty_volumes(state, spec).into_iter().map(move |it| (spec, it)));
+    all.filter_map(|(spec, empty)| switch(spec, empty)).collect()
 }
 
 /// Warns if the replicas would switch between a shared volume and per-replica volumes. The check uses volume

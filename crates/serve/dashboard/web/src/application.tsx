@@ -21,6 +21,8 @@ export interface Order {
   /** The name of a secret with registry credentials. */
   RegistrySecret?: string;
   Release?: number;
+  /** Whether a rollback may give mount points other data than they have now. */
+  Confirmed?: boolean;
   Volumes?: boolean;
 }
 

@@ -29,6 +29,15 @@ pub struct DeployRequest {
     pub remove_first: Vec<String>,
     /// The names of services to remove once the deployment has succeeded.
     pub remove_last: Vec<String>,
+    /// The names of the application's services that are defined but not part of this deployment. Any other
+    /// service that is neither deployed nor removed is an orphan.
+    pub other_services: BTreeSet<String>,
+    /// Whether a service may start writing to the data of an orphan, and whether a new application may run
+    /// the same image on the same local volume as another service. Otherwise the request fails with 409.
+    pub allow_shared_volumes: bool,
+    /// Whether a mount point may get other data although the request does not name another volume for it.
+    /// Otherwise the request fails with 409 and the kind `confirmation-required`.
+    pub confirmed: bool,
     /// Whether to remove unused secrets and configs if the deployment changes a service.
     pub prune: bool,
     /// If this field is set, the deployment records `services` as a new release. The value describes where
@@ -115,6 +124,9 @@ pub struct RollbackRequest {
     pub release: Option<u64>,
     /// Registry credentials by service key, encoded like `X-Registry-Auth`. Other services keep theirs.
     pub registry_auth: BTreeMap<String, PullAuth>,
+    /// Whether a mount point may get other data than it has now. Otherwise the request fails with 409 and the
+    /// kind `confirmation-required`.
+    pub confirmed: bool,
     /// Whether to only report the changes.
     pub dry_run: bool,
 }

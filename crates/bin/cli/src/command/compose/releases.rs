@@ -1,12 +1,14 @@
 //! `gantry releases` and `gantry rollback`.
 
 use super::{Files, project};
+use crate::command::prompt;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_deploy::releases::{self, StoredRelease};
+use gantry_resources::application::api::RollbackRequest;
 use gantry_resources::release::ReleaseState;
 use jiff::Timestamp;
 
@@ -72,6 +74,9 @@ pub struct RollbackArgs {
     /// Show what would change without applying it
     #[arg(long)]
     dry_run: bool,
+    /// Don't ask for confirmation if a mount point would get empty or older data
+    #[arg(short, long)]
+    yes: bool,
     /// Release to roll back to. Defaults to the previous release. If services were changed after the latest
     /// release was deployed, defaults to the latest release
     #[arg(value_name = "NUMBER")]
@@ -81,5 +86,9 @@ pub struct RollbackArgs {
 /// Redeploys an earlier release as a new release.
 pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> Result<()> {
     let name = files.name(context).await?;
-    releases::roll_back(&name, arguments.number, arguments.dry_run, &context.quiet(arguments.quiet)).await
+    let RollbackArgs { number: release, dry_run, yes, quiet } = arguments;
+    let context = context.quiet(quiet);
+    let request = |confirmed| RollbackRequest { release, dry_run, confirmed, ..RollbackRequest::default() };
+    let run = async |confirmed| releases::roll_back(&name, request(confirmed), &context).await;
+    prompt::with_confirmation(yes, run).await
 }

@@ -4,6 +4,7 @@ use super::exit_condition::ExitCondition;
 use super::images::{self, ImageOptions};
 use super::output::Output;
 use super::{Files, unsupported::refuse, watch};
+use crate::command::prompt;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
@@ -35,6 +36,10 @@ pub struct Arguments {
     /// Remove services not defined in the Compose file
     #[arg(long)]
     remove_orphans: bool,
+    /// Let a service write to the data of an orphan, or to a volume on which another application runs the
+    /// same image
+    #[arg(long)]
+    allow_shared_volumes: bool,
     /// Scale SERVICE to NUMBER replicas, overriding the Compose file
     #[arg(long, value_name = "SERVICE=NUMBER")]
     scale: Vec<String>,
@@ -75,8 +80,8 @@ pub struct Arguments {
     /// Only create missing services and leave existing ones unchanged
     #[arg(long, conflicts_with = "force_recreate")]
     no_recreate: bool,
-    /// Accepted for compatibility; the command never prompts
-    #[arg(short, long, hide = true)]
+    /// Don't ask for confirmation if a mount point would get empty or older data
+    #[arg(short, long)]
     yes: bool,
     /// Accepted for compatibility; output is never colored
     #[arg(long, hide = true)]
@@ -130,7 +135,9 @@ pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> R
 /// Deploys a project from the user's files, whose directory the release records.
 pub async fn deploy(project: Project, mut options: Options, context: &Context) -> Result<()> {
     options.origin.text.clone_from(&project.dir);
-    up::run(project, &options, context).await
+    let run =
+        async |confirmed| up::run(project.clone(), &Options { confirmed, ..options.clone() }, context).await;
+    prompt::with_confirmation(options.confirmed, run).await
 }
 
 impl Arguments {
@@ -158,6 +165,8 @@ impl Arguments {
             no_recreate: self.no_recreate,
             no_start: self.no_start,
             remove_orphans: self.remove_orphans,
+            allow_shared_volumes: self.allow_shared_volumes,
+            confirmed: self.yes,
             renew_anon_volumes: self.renew_anon_volumes,
             timeout: self.timeout,
             wait_timeout: self.wait_timeout,

@@ -55,7 +55,9 @@ pub async fn update(
         };
         updated.trace.clone_from(&trace);
         let mut warnings = validate::service_warnings(state, &updated.spec);
-        warnings.extend(gantry_planner::volume::change::warnings(state, &service, &updated.spec));
+        let switches = gantry_planner::volume::change::switches(state, &service, &updated.spec);
+        warnings
+            .extend(switches.iter().filter(|it| it.is_replaced || !it.is_explicit).map(ToString::to_string));
         if is_job(&service.spec) && !is_job(&updated.spec) {
             warnings.push(format!(
                 "{} is no longer a job. It is now a regular service, so its containers run continuously",

@@ -23,11 +23,12 @@ use gantry_model::fault::FaultSpec;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
+use gantry_planner::application::data::{Proposal, SecondWriter};
 use gantry_planner::application::objects::{Claim, Claimant};
 use gantry_planner::application::removal::{self, DataConflict};
 use gantry_planner::application::{self, Submission, is_up_to_date, order, ownership, ports, references};
 use gantry_planner::volume::pin::{self, Origin, PinError};
-use gantry_planner::{Ids, State, find, validate, volume};
+use gantry_planner::{Ids, State, find, validate};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
@@ -359,23 +360,10 @@ impl<'a> Admission<'a> {
         let existing =
             |names: &[String]| names.iter().filter_map(|name| self.existing(name)).collect::<Vec<_>>();
         let (mut first, mut last) = (existing(&request.remove_first), existing(&request.remove_last));
-        // Skip volume warnings for a rollback, whose purpose is to return to the earlier data.
-        for new in request.services.values().map(|service| &service.spec).filter(|_| !self.spec.is_rollback) {
-            let replaced =
-                self.existing(&new.name).map_or_else(|| [&first[..], &last].concat(), |old| vec![old]);
-            for old in replaced
-                .into_iter()
-                .filter(|old| self.principal.may(&Resource::service(old).operation(Verb::Read)))
-            {
-                self.response.warnings.extend(volume::change::warnings(self.before, old, new));
-            }
-        }
+        let is_restore = self.source.release().is_some();
+        let proposal = Proposal { state: self.before, application: self.name, request, is_restore };
         // A service that was renamed must stop writing before it starts under its new name.
-        first.extend(last.extract_if(.., |old| {
-            let mut new =
-                request.services.values().filter(|new| self.before.service_named(&new.spec.name).is_none());
-            new.any(|new| old.spec.shares_data_with(&new.spec))
-        }));
+        first.extend(last.extract_if(.., |old| proposal.takes_over_from(old)));
         self.response.removed =
             first.iter().chain(&last).map(|it| service_key(&it.spec).to_owned()).collect();
         self.move_ports(request, &first)?;
@@ -424,7 +412,44 @@ impl<'a> Admission<'a> {
             self.response.warnings.extend(new.iter().map(warning));
             self.spec.faults = Some(request.faults.clone());
         }
-        self.check_pins(request)
+        self.check_pins(request)?;
+        self.check_data(proposal)
+    }
+
+    /// Refuses a second writer, and a switch to other data that the user has not asked for.
+    fn check_data(&mut self, proposal: Proposal<'_>) -> Result<(), ApiError> {
+        let (request, principal) = (proposal.request, self.principal);
+        let may_read = |service: &Service| principal.may(&Resource::service(service).operation(Verb::Read));
+        if let Some(found) = proposal.second_writer().filter(|_| !request.allow_shared_volumes) {
+            let SecondWriter { service, writer, data } = found;
+            let (name, other) = (&service.name, &writer.spec.name);
+            let problem = match (self.existing(other), may_read(writer)) {
+                (Some(_), _) => format!(
+                    "so does service {}, which is no longer in the Compose files. To remove that service \
+                     first, use --remove-orphans",
+                    service_key(&writer.spec)
+                ),
+                (None, true) => {
+                    format!("service {other} already runs the same image on it. Remove that service first")
+                }
+                (None, false) => "another service already runs the same image on it".to_owned(),
+            };
+            return Err(ApiError::conflict(format!(
+                "service {name} would write to {data}, but {problem}. If both can safely write to it, use \
+                 --allow-shared-volumes"
+            )));
+        }
+        let switches = proposal.switches(may_read);
+        let implicit = Vec::from_iter(switches.iter().filter(|it| !it.is_explicit).map(ToString::to_string));
+        if !request.confirmed && !implicit.is_empty() {
+            let error = ApiError::conflict(implicit.join("\n"));
+            return Err(error.of_kind(Some(gantry_api::error::ErrorKind::ConfirmationRequired)));
+        }
+        // A client's dry run lacks the volumes of images that it has yet to pull or build.
+        let is_complete = !self.is_dry_run || proposal.is_restore;
+        let shown = switches.iter().filter(|it| it.is_replaced || !it.is_explicit && is_complete);
+        self.response.warnings.extend(shown.map(ToString::to_string));
+        Ok(())
     }
 
     fn origin(&self, request: &DeployRequest) -> Origin {

@@ -70,7 +70,11 @@ pub async fn roll_back(
     let state = state(&daemon).await?;
     admission::application::require(&principal, &state, &name, Verb::Update)?;
     let release = operations::find_release(&state, &name, body.release).map_err(refused)?;
-    let mut deployment = DeployRequest { replace: true, ..operations::restore(&state, &name, release) };
+    let mut deployment = DeployRequest {
+        replace: true,
+        confirmed: body.confirmed,
+        ..operations::restore(&state, &name, release)
+    };
     set_credentials(&mut deployment, body.registry_auth);
     let admission =
         Admission::new(&daemon, &principal, &state, &name, Source::Rollback(release.number), body.dry_run);

@@ -39,8 +39,8 @@ export default function Releases({ name }: { name: string }) {
   const [found, error, again] = usePolled((signal) => Promise.all([releases(name, signal), get("here", `/services?${own}`, signal)]), 5_000, name);
   const [all, deployed] = found ?? [];
   const [shown, show] = useState(0);
-  const back = async (number: number, say: (words: string) => void) => {
-    await carryOut({ Name: name, Act: "rollback", Release: number }, say);
+  const back = async (number: number, isConfirmed: boolean, say: (words: string) => void) => {
+    await carryOut({ Name: name, Act: "rollback", Release: number, Confirmed: isConfirmed }, say);
     again();
   };
   return (
@@ -56,8 +56,9 @@ export default function Releases({ name }: { name: string }) {
               {place > 0 && hasSucceeded(release) && (
               <button type="button" class="small" onClick={() => ask({
                 title: `Roll back ${name} to release ${release.Number}`, verb: "Roll back", text: "All services will revert to the selected release. This creates a new release.",
-                command: () => `gantry rollback --project-name ${quoted(name)} ${release.Number}`,
-                run: (_, __, say) => back(release.Number, say),
+                option: { label: "Continue even if a service gets other volumes than it has now", details: [] },
+                command: (_, isConfirmed) => `gantry rollback${isConfirmed ? " --yes" : ""} --project-name ${quoted(name)} ${release.Number}`,
+                run: (_, isConfirmed, say) => back(release.Number, isConfirmed, say),
               })}>Roll back</button>
               )}
             </div>],
