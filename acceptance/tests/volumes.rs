@@ -2,6 +2,8 @@
 //! that they need is pruned. The planner's simulation (`volumes::model`) tries far more sequences without
 //! real nodes.
 
+mod accidents;
+mod initialization;
 mod model;
 
 use crate::applications::Fixture;
@@ -13,6 +15,7 @@ use std::path::PathBuf;
 
 const CLUSTER_CASES: &[Case<Nodes>] = &[
     case("a service waits for the node with its volume, and says so", waits),
+    case("a local directory pins a Swarm service unless it opts out", local_directory),
     full("a service does not start on a volume that was lost", lost),
     full("a restored volume draws its service to its node", restored),
     full("an image's volume outlives its task", image_volume),
@@ -41,7 +44,7 @@ const CLUSTER_APPLICATION_CASES: &[Case<Fixture>] = &[
 pub fn register(suite: &mut Suite) {
     suite.add("volumes", three_nodes, &[CLUSTER_CASES]);
     suite.add("volumes::model", || Fixture::new(3), &[model::CASES]);
-    suite.add("volumes", || Fixture::new(1), &[APPLICATION_CASES]);
+    suite.add("volumes", || Fixture::new(1), &[APPLICATION_CASES, accidents::CASES, initialization::CASES]);
     suite.add("volumes", || Fixture::new(3), &[CLUSTER_APPLICATION_CASES]);
 }
 
@@ -340,6 +343,35 @@ fn postgres(nodes: &Nodes) {
     assert_eq!(check_and_write("the loss of its node").0, home);
 }
 
+fn local_directory(nodes: &Nodes) {
+    let (manager, dir) = (nodes.docker(1), nodes.path("data"));
+    std::fs::create_dir(&dir).expect("create a directory");
+    let create = format!(
+        "service create -q --no-resolve-image --name db --mount type=bind,src={},dst=/data sample:1",
+        dir.display()
+    );
+    let created = manager.try_run(create.split(' '));
+    assert!(created.code == 0 && created.err.contains("gantry.pin=false"), "{created:?}");
+    let (home, _) = nodes.container_of("db");
+    let host = nodes.hostname(home);
+    manager.ok(&format!("node update --availability drain {host}"));
+    wait::until("the replacement waits for the node", WAIT_TIMEOUT, || {
+        let tasks = manager.ok("service ps --no-trunc db");
+        wait::that(tasks.contains(&format!("{} is on node {host}, which is drained", dir.display())), tasks)
+    });
+    let record = format!("_/db:{}", dir.display());
+    assert_eq!(nodes.cli(1).ok("volume ls --cluster -q"), record);
+    assert!(nodes.cli(1).fails(&format!("resource rm volume {record}")).err.contains("db"));
+
+    manager.ok("service update -d --no-resolve-image --label-add gantry.pin=false db");
+    wait::until("the service runs elsewhere, without a pin", WAIT_TIMEOUT, || {
+        let tasks =
+            manager.ok("service ps --filter desired-state=running --format {{.Node}},{{.CurrentState}} db");
+        let pins = nodes.cli(1).ok("volume ls --cluster -q");
+        wait::that(tasks.contains(",Running") && !tasks.contains(&*host) && pins.is_empty(), tasks + &pins)
+    });
+}
+
 fn prune(fixture: &Fixture) {
     let docker = fixture.nodes.docker(1);
     let file = "services: {db: {build: ., volumes: ['data:/data', /anonymous]}}\nvolumes: {data: {}}";
@@ -556,11 +588,9 @@ fn left_behind(fixture: &Fixture) {
     assert!(!said.contains("is not copied"), "{said}");
     assert_eq!(fixture.exec("db", &["ls", "/data"]), "row");
 
-    let said = fixture.up(&file("db"));
-    assert!(said.contains(&format!("The data remains in {volume}")), "{said}");
-    let renamed = fixture.try_up(&file("pg"), &["--remove-orphans"]);
-    assert!(renamed.err.contains("the data that app_db had at /data"), "{renamed:?}");
-    assert!(docker.fails(&stack_deploy("pg")).err.contains("/data would become empty"));
+    let said = fixture.try_up(&file("db"), &["--yes"]);
+    assert!(said.code == 0 && said.err.contains(&format!("will not see the data in {volume}")), "{said:?}");
+    assert!(docker.fails(&stack_deploy("db")).err.contains("/data would become empty"));
 }
 
 fn unreachable(fixture: &Fixture) {

@@ -405,7 +405,10 @@ fn gluster(_: &()) {
     let host = host
         .map(|(source, target)| format!("--mount type=bind,src={source},dst={target},readonly"))
         .join(" ");
-    let flags = format!("{host} --mount type=bind,src={},dst=/commits --user postgres", log.display());
+    let flags = format!(
+        "{host} --mount type=bind,src={},dst=/commits --user postgres -l gantry.pin=false",
+        log.display()
+    );
     let psql = format!("{BIN}/psql -h /tmp -qAt");
     // The client runs next to the server, so it keeps writing for as long as the server can.
     let script = format!(

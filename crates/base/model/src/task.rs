@@ -94,6 +94,15 @@ impl Goal {
     }
 }
 
+string_enum! {
+    /// Why a task may have to initialize or migrate data before it becomes healthy.
+    FirstStart, "first start":
+    /// No earlier task of the slot has been healthy with these mounts.
+    NewData = "new-data",
+    /// The last task of the slot that was healthy had another image.
+    NewImage = "new-image",
+}
+
 /// A task (Docker API: `Task`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -183,6 +192,10 @@ pub struct Task {
     /// scheduler.
     #[serde(rename = "GantryServiceInitialized", skip_serializing_if = "is_zero")]
     pub service_initialized: bool,
+    /// If set, a failing health check does not stop the task before it has been healthy once. For `new-data`,
+    /// this applies only if its container has data. Unset under the Compose lifecycle, which never stops it.
+    #[serde(rename = "GantryFirstStart", skip_serializing_if = "Option::is_none")]
+    pub first_start: Option<FirstStart>,
     /// Job iteration to which the task belongs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<Version>,
@@ -388,6 +401,9 @@ pub struct TaskContainerStatus {
     /// Mounted volumes whose data exists only on this node.
     #[serde(rename = "GantryVolumes", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<TaskVolume>,
+    /// The sources of writable bind mounts that are directories on a local disk of this node.
+    #[serde(rename = "GantryLocalPaths", skip_serializing_if = "Vec::is_empty")]
+    pub local_paths: Vec<String>,
     /// The role that a member's health check reports, such as `primary`.
     #[serde(rename = "GantryRole", skip_serializing_if = "String::is_empty")]
     pub role: String,
@@ -463,6 +479,7 @@ impl Keyed for Task {
             cluster_volumes: _,
             restart_count: _,
             service_initialized: _,
+            first_start: _,
             inherited_sandbox: _,
             moved_from: _,
             trace: _,

@@ -22,7 +22,7 @@ use gantry_model::function::Function;
 use gantry_model::id::ContainerId;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, Hooks, Lifecycle, RestartCondition};
-use gantry_model::task::{TaskCondition, TaskContainerStatus};
+use gantry_model::task::{FirstStart, TaskCondition, TaskContainerStatus};
 use gantry_router::HttpIngress;
 use gantry_telemetry::span::{self, SpanContext, step};
 use parking_lot::Mutex;
@@ -56,11 +56,15 @@ pub(crate) struct Controller {
     /// Whether the container has ever run. If the container has run but no longer exists, a user must have
     /// removed the container.
     has_run: AtomicBool,
+    /// Whether the container has been ready to serve.
+    was_ready: AtomicBool,
     /// Whether this container was stopped because it shared another container's namespace and that other
     /// container exited.
     is_abandoned: AtomicBool,
     /// Whether this controller created the container and assigned its volume IDs.
     is_prepared: AtomicBool,
+    /// The bind mount sources that were found to be directories on a local disk.
+    local_paths: Mutex<Vec<String>>,
 }
 
 /// Returns the containers whose namespaces `own` shares.
@@ -105,6 +109,7 @@ impl Controller {
             own_networks,
             http_ingress,
             run_logs,
+            was_ready: AtomicBool::new(context.task.running_at.is_some()),
             context,
             known,
             creating,
@@ -113,6 +118,7 @@ impl Controller {
             has_run,
             is_abandoned,
             is_prepared,
+            local_paths: Mutex::default(),
         }
     }
 
@@ -260,8 +266,24 @@ impl Controller {
             && !containers.is_disabled(view.id.as_str())
     }
 
+    /// Returns whether the container may be initializing or migrating data, and has not been healthy yet.
+    fn is_initializing(&self, view: &ContainerView) -> bool {
+        let task = &self.context.task;
+        // A volume without an ID is new, for example after `gantry volume bind`.
+        let is_new = task.first_start.is_some() || task.volumes.iter().any(|volume| volume.id.is_empty());
+        let is_named =
+            |path: &str| task.spec.mounts().iter().any(|it| it.target == path && !it.source.is_empty());
+        let has_anonymous = view.mounts.iter().any(|it| it.r#type == "volume" && !is_named(&it.destination));
+        let has_data = has_anonymous || task.spec.writes_data();
+        !self.was_ready.load(Ordering::Relaxed)
+            && (task.first_start == Some(FirstStart::NewImage) || is_new && has_data)
+    }
+
     fn condition_of(&self, view: &ContainerView) -> Option<(TaskCondition, String)> {
-        if self.stays_stopped(view) {
+        if !self.lifecycle().is_compose() {
+            let is_tolerated = is_unhealthy(view) && self.is_initializing(view);
+            is_tolerated.then(|| (TaskCondition::Unhealthy, unhealthy(view).to_string()))
+        } else if self.stays_stopped(view) {
             Some((TaskCondition::Stopped, format!("container {} was stopped by a user", view.name)))
         } else if view.state.status == ContainerStatus::Paused && !self.engine.containers.is_held(&view.id) {
             Some((TaskCondition::Paused, format!("container {} was paused by a user", view.name)))
@@ -652,6 +674,7 @@ impl TaskController for Controller {
     async fn wait(&self) -> Result<TaskExit, TaskError> {
         // This future lives as long as the task, so keep it small: drop the view and box the large steps.
         self.has_run.store(true, Ordering::Relaxed);
+        self.was_ready.store(true, Ordering::Relaxed);
         let view = Box::new(self.needed()?);
         if view.state.status == ContainerStatus::Running {
             // A previous daemon may have started the container.
@@ -734,14 +757,11 @@ impl TaskController for Controller {
     }
 
     fn condition(&self) -> Option<(TaskCondition, String)> {
-        if !self.lifecycle().is_compose() {
-            return None;
-        }
         match self.view() {
             Some(view) => self.condition_of(&view),
             None => {
                 let removed = || (TaskCondition::Stopped, "the container was removed by a user".to_owned());
-                self.has_run.load(Ordering::Relaxed).then(removed)
+                (self.lifecycle().is_compose() && self.has_run.load(Ordering::Relaxed)).then(removed)
             }
         }
     }
@@ -752,7 +772,10 @@ impl TaskController for Controller {
             next = self.condition_of(view);
             next.as_ref().map(|(condition, _)| *condition) != known
         };
-        let id = self.view().filter(|_| self.lifecycle().is_compose()).map(|view| view.id);
+        let id = self
+            .view()
+            .filter(|view| self.lifecycle().is_compose() || known.is_some() || self.is_initializing(view))
+            .map(|view| view.id);
         if let Some(id) = id
             && self.engine.containers.wait_until(id.as_str(), differs).await.is_ok()
         {
@@ -780,7 +803,9 @@ impl TaskController for Controller {
 
     async fn container(&self) -> Option<TaskContainerStatus> {
         let view = self.view()?;
+        let local_paths = self.local_paths.lock().clone();
         Some(TaskContainerStatus {
+            local_paths,
             container_id: (&view.id).into(),
             pid: i64::from(view.state.pid),
             exit_code: i64::from(view.state.exit_code),

@@ -247,7 +247,10 @@ impl<'p> Draft<'p> {
         for kind in [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND, ClusterVolume::KIND] {
             for Changed { before, now } in self.state.resources.changes(&self.base.resources, kind) {
                 let put = if before.is_some() { Change::replace } else { Change::create };
-                changes.extend(now.map(|record| put(record.raw.clone().into())));
+                changes.extend(match now {
+                    Some(record) => Some(put(record.raw.clone().into())),
+                    None => before.map(|record| Change::delete(ObjectRef::Resource(record.raw.key()))),
+                });
             }
         }
         self.state.tasks.differences(&self.base.tasks, &mut |_, old, new| {

@@ -11,7 +11,7 @@ use crate::cluster_volume;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::resource::Typed;
 use crate::state::State;
-use crate::volume::{RecordIndex, data_id, has_no_id, pin, reported, with_present_ids};
+use crate::volume::{RecordIndex, data_id, has_no_id, reported, service_records, with_present_ids};
 use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::id::{NodeId, ServiceId};
@@ -409,10 +409,10 @@ fn is_scaled_away(state: &State, referrer: Referrer<'_>, slot: u64) -> bool {
 /// Returns the services and jobs that prevent the removal of a volume's record.
 pub(crate) fn volume_record(state: &State, name: &str) -> Vec<User> {
     let Some(record) = state.resources().get::<Volume>(name) else { return Vec::new() };
-    if let Some(path) = Volume::host_path(name) {
-        let shared = Volume::name_of(name).to_owned();
-        let services = state.services_of_stack(path.application);
-        let pinned = services.filter(|service| pin::records_of(&service.spec).contains(&shared));
+    if Volume::host_path(name).is_some() {
+        let shared = Volume::name_of(name);
+        let pinned =
+            state.services().iter().filter(|service| service_records(state, service).contains(shared));
         return pinned.map(|service| User::Service(service.spec.name.clone())).collect();
     }
     let names = [Volume::name_of(name).to_owned()].into();

@@ -3,9 +3,11 @@
 //! A [`Volume`] record binds a local volume to a node. The scheduler calls [`locate`] to find a task's node
 //! and [`claim`] when assigning it. [`observe`] completes the records from node reports.
 //!
-//! Application bind mounts have the same kind of record, which deployments write through [`pin`].
+//! Application bind mounts have the same kind of record, which deployments write through [`pin`]. Those of
+//! other services get theirs from node reports, in `local_path`.
 
 pub mod change;
+pub(crate) mod local_path;
 pub mod pin;
 
 use crate::constraint::Constraints;
@@ -15,6 +17,7 @@ use crate::index::{holds_resources, is_live, is_placed};
 use crate::resource::Typed;
 use crate::state::State;
 use crate::table::Handle;
+use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::container::check_volume_name;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Availability, Node, NodeState};
@@ -26,7 +29,8 @@ use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::volume_standby::VolumeStandby;
 use gantry_resources::{RawResource, Resource};
-use std::collections::{BTreeSet, HashMap};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// Maximum number of anonymous volumes per service. The limit is needed because their mount points come from
@@ -194,7 +198,8 @@ fn mounted(state: &State, task: &Task) -> Vec<Need> {
     let anonymous =
         service.into_iter().flat_map(|service| Footprint::of_task(service, task).anonymous_paths());
     let anonymous = anonymous.map(|path| (replica.anonymous_volumes().name(path), false));
-    let host_paths = Volume::host_path_records(&task.service_labels, &task.spec);
+    let mut host_paths = Volume::host_path_records(&task.service_labels, &task.spec);
+    host_paths.extend(service.into_iter().flat_map(|service| local_path::records(state, service, task)));
     let need = |(name, is_own): (String, bool)| {
         let record =
             if is_own && task.slot > 1 { Volume::slot_record(&name, task.slot) } else { name.clone() };
@@ -409,6 +414,28 @@ pub(crate) fn bound_node<'s>(state: &'s State, name: &str) -> Option<&'s NodeId>
     record(state, name).filter(|bound| !is_void(state, &need, bound)).map(|bound| &bound.node_id)
 }
 
+/// Where the cluster keeps a volume that a node has been asked for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Elsewhere {
+    /// It is a cluster volume.
+    Cluster,
+    /// It is bound to the node with this hostname.
+    Node(String),
+}
+
+/// Returns the volumes among `names` whose data is not in the local volume of that name on `node`.
+pub fn elsewhere(state: &State, node: &NodeId, names: &[String]) -> BTreeMap<String, Elsewhere> {
+    let find = |name: &String| {
+        if state.resources().get::<ClusterVolume>(name).is_some() {
+            return Some(Elsewhere::Cluster);
+        }
+        let bound = record(state, name).filter(|bound| !bound.provisional)?;
+        let is_here = records(state, name).any(|record| record.spec.node_id == *node);
+        Some(Elsewhere::Node(state.node(&bound.node_id).filter(|_| !is_here)?.description.hostname.clone()))
+    };
+    names.iter().filter_map(|name| Some((name.clone(), find(name)?))).collect()
+}
+
 /// An index of records by volume name, for bulk lookups.
 pub struct RecordIndex<'s> {
     state: &'s State,
@@ -456,6 +483,18 @@ pub(crate) fn writer<'s>(state: &'s State, record: &str, node: &NodeId) -> Optio
             && mounted(state, task).iter().any(|need| need.record == record)
     };
     Some((&**state.tasks_of_node(&node.id).find(uses)?, &**node))
+}
+
+/// Returns a task that may still be running on a node that is down, although its replacement has started
+/// elsewhere, and the volume or host path that both write to.
+pub fn unconfirmed_writer<'s>(state: &'s State, service: &'s Service) -> Option<(&'s Task, &'s str)> {
+    let has_started =
+        |task: &&Arc<Task>| matches!(task.status.state, TaskState::Starting | TaskState::Running);
+    let is_up = |task: &Task| state.node(&task.node_id).is_some_and(|it| it.status.state == NodeState::Ready);
+    let mount = Footprint::of(service).unfenced_mounts().next()?;
+    let started = || state.tasks_of_service(&service.id).filter(has_started);
+    let old = started().find(|old| !is_up(old) && started().any(|new| new.slot == old.slot && is_up(new)))?;
+    Some((old, &mount.source))
 }
 
 /// Binds a task's volumes to `node` and stores the expected data IDs in the task.
@@ -556,6 +595,7 @@ pub(crate) fn observe(draft: &mut Draft<'_>, id: &ServiceId) {
         }
     }
     pin::observe_idle(draft, &service);
+    local_path::observe(draft, &service);
 }
 
 fn observe_volume(draft: &mut Draft<'_>, task: &Task, need: &Need) {

@@ -279,6 +279,11 @@ pub const GROUPS: &[Group] = &[
             "Selects how restarts, health checks and rollbacks work. Services deployed with `gantry up` \
              default to `compose`. All other services default to `swarm`"),
     ] },
+    Group { title: "Bind mounts", applies_to: "services", guide: "guides/volumes.md", labels: &[
+        label("gantry.pin", &[], "false",
+            "Whether a writable directory on a local disk pins a service from `service create` or `stack deploy` \
+             to its node. Default: `true`"),
+    ] },
     Group { title: "QoS classes", applies_to: "services", guide: "guides/qos-classes.md", labels: &[
         label("gantry.class", &["class"], "video",
             "Name of the QoS class. On a service's btrfs volume, the label limits the I/O on that volume"),

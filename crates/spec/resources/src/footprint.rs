@@ -15,6 +15,7 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 
+use crate::application::LABEL_DIR;
 use crate::volume::Volume;
 use gantry_model::container::{Mount, clean_path};
 use gantry_model::job;
@@ -202,7 +203,7 @@ impl<'s> Footprint<'s> {
         present([
             (spec.mode.is_job() || job::is_job(spec), Obstacle::Job),
             (spec.mode == ServiceMode::Global, Obstacle::Global),
-            (self.has_local_data(), Obstacle::LocalData),
+            (self.is_bound(), Obstacle::LocalData),
             (spec.is_stateful(), Obstacle::Members),
             (is_singleton, Obstacle::Singleton),
             (!template.handover.is_empty(), Obstacle::Handover),
@@ -269,12 +270,46 @@ impl<'s> Footprint<'s> {
         })
     }
 
-    /// Returns whether the tasks use data that is stored on one node, so that slots are not interchangeable.
+    /// Returns the host paths that pin the first replica of a service from `service create` or `stack deploy`,
+    /// if its node reports them as local directories and the user has not decided otherwise.
+    pub fn pinnable_paths(self) -> impl Iterator<Item = &'s str> {
+        let Self { spec, template, .. } = self;
+        let is_path = |mount: &&Mount| {
+            mount.r#type == "bind" && mount.is_writable_data() && !mount.source.contains("{{")
+        };
+        template.mounts().iter().filter(is_path).map(|mount| mount.source.as_str()).filter(move |_| {
+            matches!(spec.mode, ServiceMode::Replicated { .. })
+                && !spec.labels.contains_key(LABEL_DIR)
+                && !spec.is_stateful()
+                && !job::is_job(spec)
+        })
+    }
+
+    /// Returns whether the tasks may use data that is stored on one node, so that slots are not
+    /// interchangeable.
     pub fn has_local_data(self) -> bool {
+        self.is_bound() || self.pinnable_paths().next().is_some()
+    }
+
+    fn is_bound(self) -> bool {
         self.template.mounts().iter().any(Mount::is_node_bound)
             || self.anonymous_paths().next().is_some()
             || !self.spec.mode.is_by_node()
                 && !Volume::host_path_records(&self.spec.labels, self.template).is_empty()
+    }
+
+    /// Returns the mounts that need a single writer, although nothing keeps the replacement of a task on a
+    /// lost node from writing to them. They may be on shared storage.
+    pub fn unfenced_mounts(self) -> impl Iterator<Item = &'s Mount> {
+        let fails_over = matches!(self.spec.mode, ServiceMode::Replicated { .. })
+            && !self.is_bound()
+            && matches!(self.may_overlap(), Err(Obstacle::ExclusiveData(_) | Obstacle::StaticAddress));
+        let is_unfenced = move |mount: &&Mount| {
+            let options = mount.volume_options.iter().flat_map(|it| &it.driver_config).map(|it| &it.options);
+            let is_memory = options.filter_map(|it| it.get("type")).any(|kind| kind == "tmpfs");
+            fails_over && mount.is_writable_data() && !mount.is_cluster() && !is_memory
+        };
+        self.template.mounts().iter().filter(is_unfenced)
     }
 
     /// Returns whether at most one replica fits on a node. Each one then has its own volumes, as in Swarm.
@@ -356,6 +391,24 @@ mod tests {
             (json!({"Target": "lan", "DriverOpts": mac}), "overlap default stage move"),
         ] {
             assert_eq!(refused(&spec(&json!({}), json!({"Networks": [network]}), 1)), expected, "{network}");
+        }
+    }
+
+    #[test]
+    fn only_a_single_writer_that_can_fail_over_is_unfenced() {
+        let volume =
+            |kind| json!({"Source": "v", "VolumeOptions": {"DriverConfig": {"Options": {"type": kind}}}});
+        for (mounts, replicas, count) in [
+            (json!([volume("nfs")]), 1, 1),
+            (json!([volume("nfs")]), 2, 0),
+            (json!([volume("tmpfs")]), 1, 0),
+            (json!([volume("nfs"), {"Source": "local"}]), 1, 0),
+            (json!([{"Type": "cluster", "Source": "v"}]), 1, 0),
+        ] {
+            let mut spec = spec(&json!({"Mounts": mounts}), json!({}), replicas);
+            assert_eq!(Footprint::of_spec(&spec).unfenced_mounts().count(), count, "{mounts}");
+            spec.task_template.singleton = true;
+            assert_eq!(Footprint::of_spec(&spec).unfenced_mounts().count(), 0, "{mounts}");
         }
     }
 

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 /// - `VOLUME@SLOT`: the separate volume of each slot after the first, if a service's replicas cannot share a
 ///   node.
 /// - `APPLICATION/SERVICE:PATH`: a bind mount source, which pins the service to its node.
+/// - `_/SERVICE:PATH`: the same for a service that `gantry up` has not deployed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Volume {
@@ -47,6 +48,9 @@ pub struct HostPath<'r> {
     /// The path on the node.
     pub path: String,
 }
+
+/// Stands for the application in the pins of other services. No application has this name.
+pub(crate) const NO_APPLICATION: &str = "_";
 
 /// Escape sequence for `@` in paths, because `@` is the slot separator in record names.
 const ESCAPED_AT: &str = "%40";
@@ -77,7 +81,9 @@ impl Volume {
     pub fn host_path_records(labels: &BTreeMap<String, String>, template: &TaskSpec) -> Vec<String> {
         let Some(dir) = labels.get(LABEL_DIR) else { return Vec::new() };
         // Reject separators in labels, which would let one application write another's records.
-        let part = |label: &str| labels.get(label).filter(|value| !value.contains(['/', ':', '@']));
+        let part = |label: &str| {
+            labels.get(label).filter(|it| !it.contains(['/', ':', '@']) && *it != NO_APPLICATION)
+        };
         let (Some(application), Some(service)) = (part(LABEL_STACK), part(LABEL_SERVICE)) else {
             return Vec::new();
         };
@@ -91,6 +97,12 @@ impl Volume {
             .filter_map(data_path)
             .map(|path| format!("{application}/{service}:{}", path.replace('@', ESCAPED_AT)))
             .collect()
+    }
+
+    /// Returns the name of the record that pins a service which `gantry up` has not deployed to `path`.
+    pub fn service_path_record(service: &str, path: &str) -> String {
+        let path = clean_path(path).to_string_lossy().replace('@', ESCAPED_AT);
+        format!("{NO_APPLICATION}/{service}:{path}")
     }
 
     /// Returns the host path pinned by `record`, or `None` if the record describes a volume.

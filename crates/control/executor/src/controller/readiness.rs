@@ -77,7 +77,9 @@ impl Controller {
         let is_decided = |view: &ContainerView| match view.state.health.as_ref().map(|health| health.status) {
             _ if !view.state.alive() => !self.stays_stopped(view),
             None | Some(HealthStatus::Healthy) => true,
-            Some(HealthStatus::Unhealthy) => is_unhealthy(view) && !self.lifecycle().is_compose(),
+            Some(HealthStatus::Unhealthy) => {
+                is_unhealthy(view) && !self.lifecycle().is_compose() && !self.is_initializing(view)
+            }
             Some(HealthStatus::Starting) => false,
         };
         match self.engine.containers.wait_until(id.as_str(), is_decided).await? {

@@ -5,6 +5,17 @@ use crate::failure::Failure;
 use gantry_cluster::executor::TaskError;
 use gantry_engine::{ContainerView, MountPoint};
 use gantry_model::task::TaskVolume;
+use rustix::fs::FsWord;
+
+/// The types that statfs(2) reports for file systems that only one machine can mount: ext4, XFS, btrfs, ZFS,
+/// F2FS and bcachefs.
+const LOCAL_FILE_SYSTEMS: [FsWord; 6] =
+    [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0xCA45_1A4E];
+
+fn is_local_directory(path: &str) -> bool {
+    rustix::fs::statfs(path).is_ok_and(|found| LOCAL_FILE_SYSTEMS.contains(&found.f_type))
+        && std::path::Path::new(path).is_dir()
+}
 
 impl Controller {
     /// Checks that each volume the task expects exists on this node and has the expected ID. A volume may
@@ -24,7 +35,7 @@ impl Controller {
         view.mounts.iter().filter(move |mount| is_replica && mount.r#type == "volume")
     }
 
-    /// Assigns volume IDs before the container can write to the volumes.
+    /// Assigns volume IDs, and examines the bind mounts, before the container can write to either.
     pub(super) async fn identify_volumes(&self, view: &ContainerView) -> Result<(), TaskError> {
         let (task, names) = (&self.context.task, self.context.task.replica().anonymous_volumes());
         let named: Vec<String> =
@@ -33,6 +44,16 @@ impl Controller {
             if named.contains(&mount.name) || mount.name == names.name(&mount.destination) {
                 self.engine.volumes.ensure_id(&mount.name).await?;
             }
+        }
+        let binds = task.spec.mounts().iter().filter(|it| it.r#type == "bind" && it.is_writable_data());
+        let mut paths: Vec<String> = binds.map(|mount| mount.source.clone()).collect();
+        if task.slot == 1 && !paths.is_empty() {
+            let local = gantry_task::spawn_blocking(move || {
+                paths.retain(|path| is_local_directory(path));
+                paths
+            });
+            let local = local.await?;
+            *self.local_paths.lock() = local;
         }
         Ok(())
     }
@@ -47,5 +68,17 @@ impl Controller {
             volumes.push(TaskVolume { name: name.clone(), id, anonymous_path });
         }
         volumes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_and_memory_are_not_local_directories() {
+        for path in ["/etc/passwd", "/dev/shm", "/proc", "/no/such/directory"] {
+            assert!(!is_local_directory(path), "{path}");
+        }
     }
 }

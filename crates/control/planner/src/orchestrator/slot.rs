@@ -13,8 +13,9 @@ use crate::status::is_up_to_date;
 use crate::volume;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Availability;
-use gantry_model::service::Service;
-use gantry_model::task::{PendingCause, Task, TaskState};
+use gantry_model::service::{FailureAction, Service};
+use gantry_model::task::{FirstStart, PendingCause, Task, TaskState};
+use gantry_resources::footprint::Footprint;
 use gantry_resources::rebalance::{self, Rebalance};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -200,10 +201,33 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
         desired_state,
         start_after,
         restart_count: slot.map_or(0, |slot| restart::restart_count(service, slot)),
+        first_start: first_start(service, slot),
         trace: if is_first { service.trace.clone() } else { String::new() },
         ..new_task(draft, service)
     };
     draft.put_task(task);
+}
+
+/// Returns why a slot's next task must not be stopped for being unhealthy while it starts.
+fn first_start(service: &Service, slot: Option<&Slot>) -> Option<FirstStart> {
+    if service.lifecycle().is_compose() {
+        return None;
+    }
+    let healthy = slot.and_then(|slot| slot.tasks().iter().rfind(|task| task.running_at.is_some()));
+    let Some(old) = healthy else { return Some(FirstStart::NewData) };
+    let [old, new] = [&*old.spec, &service.spec.task_template].map(|spec| spec.container_spec.as_ref());
+    let reason = match (old?, new?) {
+        (old, new) if (&old.image, &old.image_id) != (&new.image, &new.image_id) => FirstStart::NewImage,
+        (old, new) if old.mounts != new.mounts => FirstStart::NewData,
+        _ => return None,
+    };
+    match update::config_of(service).failure_action() {
+        FailureAction::Pause => Some(reason),
+        // An update that does not pause would leave every replica unhealthy.
+        FailureAction::Continue => Footprint::of(service).writes_data().then_some(reason),
+        // Swarm rolls back only if the user has asked for that.
+        FailureAction::Rollback => None,
+    }
 }
 
 /// When a new task may start.

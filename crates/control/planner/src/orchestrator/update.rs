@@ -61,7 +61,7 @@ fn is_rolling_back(service: &Service) -> bool {
 pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) {
     if state_of(service).is_some_and(UpdateState::is_paused) {
         // Restarts continue while paused, and succeed once a user fixes the cause.
-        if service.lifecycle().is_compose()
+        if (service.lifecycle().is_compose() || Footprint::of(service).writes_data())
             && !slots.values().any(|slot| is_dirty(draft, service, slot))
             && all_recovered(draft, slots, config_of(service).monitor().max(STABLE_RUN))
         {

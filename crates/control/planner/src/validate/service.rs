@@ -18,6 +18,7 @@ use gantry_model::service::{
 };
 use gantry_model::service::{LIFECYCLE_LABEL, Lifecycle, ResourceRequirements};
 use gantry_model::task_template;
+use gantry_model::task_volume::PIN_LABEL;
 use gantry_model::task_volume::SIZE_LABEL;
 use gantry_model::team::named_owner;
 use gantry_resources::footprint::{Footprint, Obstacle};
@@ -76,6 +77,11 @@ fn check_spec(
     let calls = function.map_or(0, |function| function.at_once + function.warm);
     wanted.task_template.calls = u16::try_from(calls).unwrap_or(u16::MAX);
     handover::check(&mut wanted)?;
+    if let Some(value) =
+        wanted.labels.get(PIN_LABEL).filter(|value| !matches!(value.as_str(), "true" | "false"))
+    {
+        return spec(format!("label {PIN_LABEL}: expected true or false, found {value:?}"));
+    }
     wanted.task_template.lifecycle =
         Lifecycle::from_spec(&wanted).or_else(|error| spec(format!("label {LIFECYCLE_LABEL}: {error}")))?;
     stateful::check(state, &mut wanted, existing)?;
@@ -407,7 +413,8 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     preferences
         .chain(others)
         .chain(data)
-        .chain(plugin_volume_warning(wanted))
+        .chain(fencing_warning(wanted))
+        .chain(volume::local_path::warning(state, wanted))
         .chain(job::warnings(state, wanted))
         .chain(stateful::warnings(state, wanted))
         .collect()
@@ -425,17 +432,17 @@ fn wake_warning(state: &State, wanted: &ServiceSpec) -> Option<String> {
     ))
 }
 
-/// Warns if a plugin's volume seems meant for one writer, but nothing stops that writer on a lost node.
-fn plugin_volume_warning(wanted: &ServiceSpec) -> Option<String> {
-    let is_unfenced = wanted.mode == ServiceMode::Replicated { replicas: 1 }
-        && !wanted.is_stateful()
-        && !wanted.labels.contains_key(gantry_model::job::SINGLETON_LABEL);
-    let is_of_plugin = |mount: &&Mount| {
-        let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
-        mount.is_writable_data() && driver.is_some_and(|driver| !matches!(driver.name.as_str(), "" | "local"))
+/// Warns if a volume on shared storage has one writer, but nothing stops that writer on a lost node.
+fn fencing_warning(wanted: &ServiceSpec) -> Option<String> {
+    let is_undecided =
+        !wanted.is_stopped() && !wanted.labels.contains_key(gantry_model::job::SINGLETON_LABEL);
+    let is_shared = |mount: &&Mount| {
+        let options = mount.volume_options.iter().flat_map(|it| &it.driver_config).map(|it| &it.options);
+        // Whether a host path is on shared storage is known only on the node.
+        mount.is_volume() && !options.filter_map(|it| it.get("o")).any(|flags| flags.contains("bind"))
     };
     let Mount { source, .. } =
-        wanted.task_template.mounts().iter().find(is_of_plugin).filter(|_| is_unfenced)?;
+        Footprint::of_spec(wanted).unfenced_mounts().find(is_shared).filter(|_| is_undecided)?;
     Some(format!(
         "if the task's node is cut off, the task and its replacement can both write to the volume {source}. Set \
          the label gantry.singleton=true to prevent that, or gantry.singleton=false to accept it"

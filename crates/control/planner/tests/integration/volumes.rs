@@ -8,9 +8,9 @@ use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Availability;
 use gantry_model::service::{
-    EndpointSpec, PortConfig, PublishMode, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
+    EndpointSpec, FailureAction, PortConfig, PublishMode, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use gantry_model::task::TaskState;
+use gantry_model::task::{FirstStart, TaskState};
 use gantry_model::task_volume::{CACHE_LABEL, LocalVolume, inventory_key};
 use gantry_planner::usage::{self, Scope, User};
 use gantry_planner::{Change, ObjectRef, kinds, validate};
@@ -116,6 +116,104 @@ fn a_drain_stops_a_writer_on_shared_storage_before_its_replacement_starts() {
         assert!(writers.count() <= 1, "{}", world.table());
         nodes_of(world, &db) == [node(2)]
     });
+}
+
+#[test]
+fn a_writer_on_shared_storage_is_reported_until_its_node_confirms_the_stop() {
+    let mut world = World::new(2);
+    let spec = on_nfs(with_volumes("db", 1, &["data"]));
+    assert!(validate::service_warnings(&world.state, &spec).concat().contains("gantry.singleton=true"));
+    let db = run(&mut world, spec);
+    let unconfirmed = |world: &World| {
+        let service = world.service(&db);
+        gantry_planner::volume::unconfirmed_writer(&world.state, &service)
+            .map(|(task, _)| task.node_id.clone())
+    };
+    world.lose(1);
+    assert_eq!(unconfirmed(&world), None);
+    world.until("the replacement runs", |world| nodes_of(world, &db) == [node(2)]);
+    assert_eq!(unconfirmed(&world), Some(node(1)));
+    world.regain(1);
+    world.steps(8);
+    assert_eq!(unconfirmed(&world), None);
+}
+
+#[test]
+fn only_the_first_start_on_new_data_or_with_a_new_image_is_spared() {
+    use FailureAction::{Continue, Pause, Rollback};
+    use FirstStart::{NewData, NewImage};
+    for (volumes, action, expected) in [
+        (&["data"][..], Pause, Some(NewImage)),
+        (&["data"], Continue, Some(NewImage)),
+        (&["data"], Rollback, None),
+        (&[], Pause, Some(NewImage)),
+        (&[], Continue, None),
+    ] {
+        let mut world = World::new(1);
+        let mut spec = with_volumes("db", 1, volumes);
+        spec.update_config = Some(UpdateConfig { failure_action: Some(action), ..UpdateConfig::standard() });
+        let db = run(&mut world, spec);
+        let mut after = |change: fn(&mut ServiceSpec)| {
+            world.update(&db, change);
+            world.steps(20);
+            world.running(&db)[0].first_start
+        };
+        assert_eq!(after(|_| ()), Some(NewData));
+        assert_eq!(after(|spec| spec.task_template.force_update += 1), None);
+        assert_eq!(after(|spec| set_image(spec, "db:2")), expected, "{volumes:?} {action}");
+    }
+}
+
+/// Creates a service with a bind mount, whose node reports `local_paths`.
+fn with_directory(world: &mut World, replicas: u64, local_paths: &[&str]) -> ServiceId {
+    let mut spec = with_volumes("db", replicas, &["/srv/db"]);
+    spec.task_template.container_spec.as_mut().expect("a container").mounts[0].r#type = "bind".into();
+    let db = run(world, spec);
+    report_paths(world, &db, local_paths);
+    db
+}
+
+fn report_paths(world: &mut World, service: &ServiceId, local_paths: &[&str]) {
+    for task in world.running(service) {
+        let mut status = task.status.clone();
+        status.container_status.get_or_insert_default().local_paths =
+            local_paths.iter().map(|it| (*it).to_owned()).collect();
+        world.apply(&[Change::Status { task: task.id.clone(), status }]);
+    }
+    world.steps(2);
+}
+
+#[test]
+fn only_a_local_directory_of_a_single_replica_pins_a_swarm_service() {
+    for (replicas, reported, is_pinned) in
+        [(1, "/srv/db", true), (1, "/elsewhere", false), (2, "/srv/db", false)]
+    {
+        let mut world = World::new(3);
+        let db = with_directory(&mut world, replicas, &[reported]);
+        assert_eq!(world.spread(&db)[0], 1);
+        world.lose(1);
+        world.steps(30);
+        assert_eq!(reason(&world) == "host path /srv/db is on node host1, which is down", is_pinned);
+        assert_eq!(world.spread(&db)[1..].iter().sum::<usize>() as u64 == replicas, !is_pinned);
+    }
+}
+
+#[test]
+fn a_constraint_moves_the_pin_of_a_swarm_service() {
+    let mut world = World::new(3);
+    let db = with_directory(&mut world, 1, &["/srv/db"]);
+    world.update(&db, |spec| spec.task_template.placement.constraints = vec!["node.hostname==host3".into()]);
+    world.steps(30);
+    report_paths(&mut world, &db, &["/srv/db"]);
+    world.update(&db, |spec| {
+        spec.task_template.placement.constraints.clear();
+        set_image(spec, "db:2");
+    });
+    world.steps(30);
+    assert_eq!(nodes_of(&world, &db), [node(3)]);
+    world.lose(3);
+    world.steps(30);
+    assert_eq!(reason(&world), "host path /srv/db is on node host3, which is down");
 }
 
 #[test]

@@ -184,6 +184,7 @@ fn unknown_labels(spec: &ServiceSpec) -> Vec<String> {
             && ![
                 gantry_model::service::LIFECYCLE_LABEL,
                 job::SINGLETON_LABEL,
+                gantry_model::task_volume::PIN_LABEL,
                 gantry_model::qos_class::LABEL,
                 gantry_model::fault::EXEMPT_LABEL,
             ]

@@ -53,6 +53,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("MetricRuleFails", "A container's `gantry.alert.*` label is invalid, or its metrics have been unavailable for one minute"),
     ("VolumeUnavailable", "A service cannot start because its volume is unavailable"),
     ("VolumeDuplicated", "A service uses a volume on one node, and a different node has an unused volume with the same name"),
+    ("WriterNotFenced", "The replacement of a task that writes to shared storage or a host path is running, and the old task's node has not confirmed that the old task has stopped"),
     ("VolumeFull", "The percentage of free space in a btrfs volume is below the configured limit"),
     ("StandbyOverdue", "A volume's standby copy is older than twice its interval plus one minute, or cannot be made"),
     ("VolumeMoveFailed", "A volume move has failed in the last hour"),

@@ -1,5 +1,5 @@
 //! Alerts for services waiting for their data, volumes duplicated across nodes, failed volume moves,
-//! overdue standby copies and failing CSI drivers.
+//! overdue standby copies, unfenced writers and failing CSI drivers.
 
 use super::{Alert, Severity};
 use gantry_model::cluster_volume::ClusterVolume;
@@ -11,7 +11,7 @@ use gantry_model::task_volume::inventory_key;
 use gantry_model::volume_move::MovePhase;
 use gantry_model::volume_standby::overdue_after;
 use gantry_planner::resource::Typed;
-use gantry_planner::volume::{RecordIndex, Unavailable, locate_service};
+use gantry_planner::volume::{RecordIndex, Unavailable, locate_service, unconfirmed_writer};
 use gantry_planner::{State, cluster_volume, volume_move, volume_standby};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
@@ -46,11 +46,25 @@ pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
     let overdue = volume_standby::all(state).filter_map(|item| overdue_standby(item, now));
     unavailable
         .chain(idle)
+        .chain(state.persistent_services().filter_map(|service| second_writer(state, service)))
         .chain(duplicates(state))
         .chain(failed_moves(state))
         .chain(overdue)
         .chain(driver_problems(state))
         .collect()
+}
+
+fn second_writer(state: &State, service: &Service) -> Option<Alert> {
+    let (old, source) = unconfirmed_writer(state, service)?;
+    let (name, node) = (&service.spec.name, state.hostname(&old.node_id));
+    let alert = Alert::new("WriterNotFenced", Severity::Critical, name).summary(format!(
+        "A new task of service {name} writes to {source}, but node {node} is down and has not confirmed that \
+         the old task has stopped."
+    ));
+    Some(alert.advice(format!(
+        "If the storage is shared, power off node {node} or cut it off from the storage. If the node will not \
+         return, run `gantry node rm {node}`. To make replacements wait, set the label gantry.singleton=true"
+    )))
 }
 
 fn driver_problems(state: &State) -> impl Iterator<Item = Alert> {
