@@ -141,11 +141,20 @@ fn there_and_back(nodes: &Nodes) {
         assert_eq!(nodes.docker(target).ok("volume inspect --format {{.Labels.team}} data"), "shop");
         await_single_copy(nodes, target);
     }
-    let backup = nodes.docker(1).try_run(["run", "--rm", "-v", "data:/data", "sample:1", "true"]);
-    assert!(
-        backup.err.contains(&format!("services use the volume data on node {}", nodes.hostname(2))),
-        "{backup:?}"
-    );
+    let home = nodes.hostname(2);
+    for docker in [nodes.docker(1), nodes.docker(3)] {
+        let refusal = docker.fails("run --rm -v data:/data sample:1 true").err;
+        assert!(refusal.contains(&format!("volume data is on node {home}")), "{refusal}");
+        assert!(refusal.contains(&format!("gantry --node {home}")), "{refusal}");
+    }
+    nodes.docker(2).ok("run --rm -v data:/data sample:1 cat /data/a");
+    // The container of the task that ran on node 3 outlives the volume there.
+    let old = nodes.docker(3).ok("ps -aq --latest");
+    let refusal = nodes.docker(3).fails(&format!("run --rm --volumes-from {old} sample:1 true")).err;
+    assert!(refusal.contains(&format!("volume data is on node {home}")), "{refusal}");
+    nodes.docker(3).ok("volume create data");
+    let backup = nodes.docker(3).try_run(["run", "--rm", "-v", "data:/data", "sample:1", "true"]);
+    assert!(backup.code == 0 && backup.err.contains("gets a separate volume"), "{backup:?}");
 }
 
 fn postgres(nodes: &Nodes) {

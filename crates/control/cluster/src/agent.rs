@@ -26,6 +26,8 @@ pub mod tunnel;
 mod volumes;
 pub mod worker;
 
+pub use volumes::VolumeLocations;
+
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::{Executor, TrackerClient};
 use crate::identity::keystore::Keystore;

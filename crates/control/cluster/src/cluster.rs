@@ -9,6 +9,7 @@ mod single_node;
 pub mod stores;
 pub mod write;
 
+use crate::agent::VolumeLocations;
 use crate::backend::LogState;
 use crate::config::{LocalInfo, LocalNodeState};
 use crate::error::{Error, Result};
@@ -18,9 +19,9 @@ use crate::manager::events::ClusterEvent;
 use crate::node::{ClusterConfig, Layout, Node, Settings};
 use gantry_model::image_transfer::DistributedImage;
 use gantry_model::node::NodeRole;
+use gantry_planner::State;
 use gantry_planner::image_distribution::Call;
 use gantry_planner::usage::{self, Descriptions, Scope};
-use gantry_planner::{State, cluster_volume};
 use parking_lot::RwLock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -146,19 +147,15 @@ impl Cluster {
         self.inside()?.agent().release_volumes(names, scope).await
     }
 
-    /// Rejects the names of cluster volumes for new local volumes. Works on both managers and workers, and
-    /// waits at most one second, so that containers can be created without managers.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a cluster volume is known to have one of `names`.
-    pub async fn check_local_volume_names(&self, names: &[String]) -> Result<()> {
-        let taken = match (self.known_state(), self.inside()) {
-            (Some(state), _) => cluster_volume::first_taken(&state, names),
-            (None, Ok(node)) if !names.is_empty() => node.agent().find_cluster_volume(names).await,
-            (None, _) => None,
+    /// Finds out which of `names` are cluster volumes, or bound to other nodes. Works on both managers and
+    /// workers, and waits at most one second, so that containers can be created without managers.
+    pub async fn find_volumes(&self, names: &[String]) -> VolumeLocations {
+        let Some(node) = self.inside().ok().filter(|_| !names.is_empty()) else {
+            return VolumeLocations::default();
         };
-        taken.map_or(Ok(()), |name| Err(cluster_volume::local_name_error(&name).into()))
+        let Some(state) = self.known_state() else { return node.agent().find_volumes(names).await };
+        let elsewhere = gantry_planner::volume::elsewhere(&state, node.agent().node_id(), names);
+        VolumeLocations { elsewhere, is_partial: false }
     }
 
     /// Reports this node's volumes to the managers immediately, so that a new volume is known before a

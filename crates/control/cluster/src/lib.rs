@@ -77,6 +77,7 @@ pub mod request;
 pub(crate) mod rpc;
 pub(crate) mod store;
 
+pub use agent::VolumeLocations;
 pub use backend::LogState;
 pub use cluster::Cluster;
 pub use cluster::read::public_task;

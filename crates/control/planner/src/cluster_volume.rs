@@ -123,11 +123,6 @@ pub fn local_name_error(name: &str) -> ValidationError {
     ))
 }
 
-/// Returns the first of `names` that a cluster volume has.
-pub fn first_taken(state: &State, names: &[String]) -> Option<String> {
-    names.iter().find(|name| state.resources().get::<ClusterVolume>(name).is_some()).cloned()
-}
-
 /// Returns the services that name the volume in a mount, or have a task that claims it. Tasks that are
 /// stopping do not count, because the driver deletes a volume only after it is unmounted.
 pub fn users(state: &State, name: &str) -> Vec<String> {

@@ -8,8 +8,9 @@ use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::images_client::ImagesClient;
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use gantry_planner::usage::{Descriptions, Scope};
+use gantry_planner::volume::Elsewhere;
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Timeout for requests to the managers.
@@ -18,6 +19,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const NAME_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval for checking whether the volume inventory has changed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a node has learned about the volumes that a request names.
+#[derive(Debug, Default)]
+pub struct VolumeLocations {
+    /// The volumes whose data is not on this node, by name.
+    pub elsewhere: BTreeMap<String, Elsewhere>,
+    /// Whether no manager has answered, so that `elsewhere` may be incomplete.
+    pub is_partial: bool,
+}
 
 /// Reports volume inventory changes to the managers for the duration of a session.
 pub(super) async fn report_changes(agent: &Agent) -> Result<()> {
@@ -84,25 +94,28 @@ impl Agent {
         users(in_time(reply).await?.get_ref())
     }
 
-    /// Returns the first of `names` that a cluster volume has. If the leader does not answer at once, only
-    /// the volumes in this node's assignment are known.
-    pub(crate) async fn find_cluster_volume(&self, names: &[String]) -> Option<String> {
+    /// Asks the leader which of `names` are elsewhere. If it does not answer at once, only the cluster
+    /// volumes in this node's assignment are known.
+    pub(crate) async fn find_volumes(&self, names: &[String]) -> VolumeLocations {
         let ask = async {
             let request = payload(&names).ok()?;
             let reply = self.calls().call(|channel| {
                 let request = request.clone();
-                async move { DispatcherClient::new(channel).find_cluster_volume(request).await }
+                async move { DispatcherClient::new(channel).find_volumes(request).await }
             });
-            crate::json::from_slice::<Option<String>>(&reply.await.ok()?.get_ref().data).ok()
+            crate::json::from_slice(&reply.await.ok()?.get_ref().data).ok()
         };
         let is_connected = *self.shared.link.borrow() == ConnectionState::Up;
-        if is_connected && let Ok(Some(answer)) = tokio::time::timeout(NAME_TIMEOUT, ask).await {
-            return answer;
+        if is_connected && let Ok(Some(elsewhere)) = tokio::time::timeout(NAME_TIMEOUT, ask).await {
+            return VolumeLocations { elsewhere, is_partial: false };
         }
-        let received = self.shared.assignment.borrow().clone()?;
-        let claims = received.assignment.tasks.iter().flat_map(|task| &task.cluster_volumes);
-        let due = received.assignment.csi_operations.iter().map(|operation| &operation.volume);
-        claims.map(|claim| &claim.name).chain(due).find(|name| names.contains(*name)).cloned()
+        let received = self.shared.assignment.borrow().clone();
+        let claims =
+            received.iter().flat_map(|it| &it.assignment.tasks).flat_map(|task| &task.cluster_volumes);
+        let due = received.iter().flat_map(|it| &it.assignment.csi_operations).map(|it| &it.volume);
+        let known = claims.map(|claim| &claim.name).chain(due).filter(|name| names.contains(*name));
+        let elsewhere = known.map(|name| (name.clone(), Elsewhere::Cluster)).collect();
+        VolumeLocations { elsewhere, is_partial: true }
     }
 
     pub(crate) async fn users(&self, names: &BTreeSet<String>) -> Result<Descriptions> {

@@ -572,11 +572,11 @@ impl Dispatcher for DispatcherService {
         written.map(|()| Response::new(Empty {})).map_err(status)
     }
 
-    async fn find_cluster_volume(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        self.admit(&request)?;
+    async fn find_volumes(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        let node = self.admit(&request)?.node_id;
         let names: Vec<String> = status::parse(&request.get_ref().data, "the volume names")?;
-        let taken = cluster_volume::first_taken(&self.manager.store.read(), &names);
-        Ok(Response::new(Payload { data: status::json(&taken, "the response")? }))
+        let found = gantry_planner::volume::elsewhere(&self.manager.store.read(), &node, &names);
+        Ok(Response::new(Payload { data: status::json(&found, "the response")? }))
     }
 
     async fn leave(&self, request: Request<Empty>) -> Result<Response<Empty>, Status> {

@@ -11,6 +11,7 @@ use gantry_model::service::Version;
 use gantry_planner::State;
 use gantry_planner::cluster_volume::{self, Stored};
 use gantry_planner::kinds::{self, PutMode};
+use gantry_planner::volume::Elsewhere;
 use gantry_rbac::{Kind, Operation, Verb};
 use gantry_resources::{RawResource, Resource as _};
 
@@ -39,7 +40,9 @@ pub(super) fn inspect(daemon: &Daemon, reference: &str) -> Option<VolumeInfo> {
 /// Rejects a request that would create a local volume with the name of a cluster volume.
 pub(super) async fn check_not_hidden(daemon: &Daemon, mut names: Vec<String>) -> Result<(), ApiError> {
     names.retain(|name| !name.is_empty() && daemon.engine.volumes.get(name).is_err());
-    Ok(daemon.cluster.check_local_volume_names(&names).await?)
+    let found = daemon.cluster.find_volumes(&names).await.elsewhere;
+    let hidden = found.iter().find(|(_, place)| **place == Elsewhere::Cluster);
+    hidden.map_or(Ok(()), |(name, _)| Err(super::jobs::refused(cluster_volume::local_name_error(name))))
 }
 
 pub(super) async fn create(

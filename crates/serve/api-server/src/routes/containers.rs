@@ -9,6 +9,7 @@ mod mesh;
 mod pods;
 mod process;
 mod view;
+mod volumes;
 
 use crate::daemon::{Daemon, Shared};
 use crate::routing::{Routes, delete, get, post, put};
@@ -20,10 +21,8 @@ use gantry_auth::{PinnedId, Principal, admission};
 use gantry_engine::{CreateRequest, UpdateRequest};
 use gantry_executor::LABEL_TASK_ID;
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
-use gantry_model::container::MountSource;
 use gantry_model::container::{ContainerStatus, ReadOnlyDepth, Resources, StopTimeout};
 use gantry_rbac::{Kind, Operation, Verb};
-use gantry_resources::volume::Volume;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -182,39 +181,12 @@ async fn create(
         networks: endpoints.map(read).collect::<Result<_, Invalid>>()?,
         files: Vec::new(),
     };
-    let volumes = volume_names(&request).cloned().collect();
-    super::cluster_volumes::check_not_hidden(&daemon, volumes).await?;
-    warnings.extend(volumes_elsewhere(&daemon, &principal, &request));
+    warnings.extend(volumes::check(&daemon, &principal, &request.spec).await?);
     warnings.extend(super::diagnostics::blocked_container_ports(&daemon, &request.spec));
     let created = admission::container::create(&daemon.authorizer, &principal, request).await?;
     let warnings = created.warnings.into_iter().chain(warnings).collect();
     let answer = CreateResponse { id: created.id.to_string(), warnings };
     stream::with_status(StatusCode::CREATED, &answer)
-}
-
-/// Returns a warning for each requested volume whose data a service keeps on another node. The volume of the
-/// same name on this node would be empty, so a backup script, for example, would silently archive nothing.
-/// Only managers have the information needed for this check.
-fn volumes_elsewhere(daemon: &Daemon, principal: &Principal, request: &CreateRequest) -> Vec<String> {
-    let warning = |name: &String| {
-        let state = daemon.cluster.known_state().filter(|_| principal.is_unlimited())?;
-        let bound = state.resources().get::<Volume>(name).filter(|record| !record.spec.provisional)?;
-        let node = state.node(&bound.spec.node_id).filter(|node| node.id != daemon.cluster.info().node_id)?;
-        let host = &node.description.hostname;
-        Some(format!(
-            "services use the volume {name} on node {host}, but this container is on another node and gets \
-             a separate local volume. To use the same volume as the services, run the container with \
-             `gantry --node {host}`"
-        ))
-    };
-    volume_names(request).filter_map(warning).collect()
-}
-
-fn volume_names(request: &CreateRequest) -> impl Iterator<Item = &String> {
-    request.spec.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Volume { name, .. } => Some(name),
-        _ => None,
-    })
 }
 
 /// If the request uses the default network mode and has no links, sets the network mode to the first network
