@@ -212,11 +212,10 @@ fn reservations(nodes: &Nodes) {
     nodes.start_daemon(leader);
     has(&docker.fails("volume rm --force store-1").err, &["in use by reservation store-1"]);
     has(&gantry.fails(&format!("volume bind store-1 node{other}")).err, &["belongs to reservation store-1"]);
-    // As with a service's volume, an administrator can mount it on its node, and is warned elsewhere.
+    // As with a service's volume, an administrator can mount it on its node, and is refused elsewhere.
     assert_eq!(docker.ok(&format!("run --rm -v store-1:/data {IMAGE} cat /data/log")), "start\nstart");
-    let elsewhere = gantry.try_run(["run", "--rm", "-v", "store-1:/data", IMAGE, "sh", "-c", ":"]);
-    has(&elsewhere.err, &[&format!("use the volume store-1 on node node{home}")]);
-    gantry.ok("volume rm store-1");
+    let elsewhere = gantry.fails(&format!("run --rm -v store-1:/data {IMAGE} sh -c :"));
+    has(&elsewhere.err, &[&format!("volume store-1 is on node node{home}")]);
     assert_eq!(reserved(), all);
     has(&gantry.ok("quota ls"), &["512MiB / 1GiB"]);
     let host = json!({"Type": "offer", "Hostname": format!("node{home}")});
