@@ -4,6 +4,7 @@
 //! time a container is created with the volume. Starting a container clears the marker, so that data written
 //! by the container is never overwritten.
 
+use super::local::sync_dir;
 use super::{Volumes, copy};
 use crate::context::blocking;
 use crate::error::{Error, Result, io};
@@ -67,6 +68,15 @@ fn fill(root: &Root, mark: &Path, subpath: &str, lower: &[PathBuf], inside: &str
         return Ok(());
     }
     std::fs::write(mark, subpath).map_err(io("write", mark))?;
-    copy::copy_up(lower, inside, target, root.host_path())?;
-    std::fs::remove_file(mark).map_err(io("remove", mark))
+    copy::copy_up(lower, inside, target.try_clone()?, root.host_path())?;
+    // A power failure would leave truncated files, in a volume that no longer looks new.
+    let dir = target.open_dir("")?;
+    let sync = if target.read_dir("")?.is_empty() { rustix::fs::fsync } else { rustix::fs::syncfs };
+    match sync(dir) {
+        // Some network file systems cannot sync a directory.
+        Ok(()) | Err(rustix::io::Errno::INVAL) => {}
+        Err(errno) => return Err(io("sync", root.host_path())(errno.into())),
+    }
+    std::fs::remove_file(mark).map_err(io("remove", mark))?;
+    mark.parent().map_or(Ok(()), sync_dir)
 }

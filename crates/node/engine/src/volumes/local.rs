@@ -96,7 +96,8 @@ impl VolumeDriver for Local {
         }
         let path = self.path(name);
         std::fs::create_dir_all(&path).map_err(io("create volume directory", &path))?;
-        limit(&path, options)
+        limit(&path, options)?;
+        sync_dir(&self.dir(name))
     }
 
     fn path(&self, name: &str) -> PathBuf {
