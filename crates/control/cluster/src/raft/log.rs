@@ -117,10 +117,16 @@ impl Log {
     /// Opens or creates the log. Entries are encrypted with the keystore's data key. Performs blocking I/O.
     pub fn open(path: &Path, keystore: Keystore) -> Result<Self> {
         let operation = || format!("open the Raft log {}", path.display());
-        let mut database = create(path).map_err(|e| match &e {
-            redb::DatabaseError::Storage(redb::StorageError::Corrupted(_)) => Error::damaged(operation(), &e),
-            _ => Error::from_cause(operation(), &e),
-        })?;
+        let unusable = |error: redb::DatabaseError| match &error {
+            redb::DatabaseError::Storage(redb::StorageError::Io(cause)) if cause.raw_os_error().is_some() => {
+                Error::from_cause(operation(), &error)
+            }
+            redb::DatabaseError::Storage(_) => Error::damaged(operation(), &error),
+            _ => Error::from_cause(operation(), &error),
+        };
+        let mut database = create(path).map_err(unusable)?;
+        // redb verifies its checksums only after a crash. A changed vote or a missing entry would break Raft.
+        database.check_integrity().map_err(unusable)?;
         if std::fs::metadata(path).is_ok_and(|file| file.len() > COMPACTION_THRESHOLD)
             && let Err(error) = database.compact()
         {
@@ -559,6 +565,23 @@ mod tests {
         // Simulates a power failure after which only the directory entry was persisted.
         file.set_len(0).expect("empty");
         assert!(Log::open(&path, keystore.clone()).expect("open again").is_blank());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_changed_vote_is_refused() {
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("log.redb");
+        let keystore = Keystore::open(dir.path(), None).expect("vault");
+        let mut log = Log::open(&path, keystore.clone()).expect("open");
+        log.save_vote(&Vote::new(3, gantry_model::id::NodeId::from_random([1; 17]))).await.expect("vote");
+        drop(log);
+        drop(create(&path).expect("closed"));
+        let mut content = std::fs::read(&path).expect("file");
+        let term = content.windows(8).position(|bytes| bytes == b"\"term\":3").expect("the vote");
+        content[term + 7] = b'2';
+        std::fs::write(&path, content).expect("damage");
+        let error = Log::open(&path, keystore).err().expect("refused");
+        assert!(error.message.contains("If the file cannot be restored"), "{error}");
     }
 
     #[test]

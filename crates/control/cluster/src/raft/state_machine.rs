@@ -73,7 +73,8 @@ impl Disk {
     fn load(&self) -> io::Result<Option<Vec<u8>>> {
         match std::fs::read(&self.file) {
             Ok(bytes) => {
-                self.keystore.unseal(SNAPSHOT_SEAL_LABEL, &bytes).map(Some).map_err(io::Error::other)
+                let unsealed = self.keystore.unseal(SNAPSHOT_SEAL_LABEL, &bytes);
+                unsealed.map(Some).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(e),
@@ -88,8 +89,10 @@ impl Disk {
     /// Reads the snapshot, if there is one.
     pub fn read(&self) -> Result<Option<(SnapshotMeta, State)>> {
         let read = || self.load()?.map(|bytes| decode(&bytes)).transpose();
-        let file = read().map_err(|e: io::Error| {
-            Error::from_cause(format!("read the snapshot {}", self.file.display()), &e)
+        let operation = || format!("read the snapshot {}", self.file.display());
+        let file = read().map_err(|e: io::Error| match e.kind() {
+            io::ErrorKind::InvalidData => Error::damaged(operation(), &e),
+            _ => Error::from_cause(operation(), &e),
         })?;
         Ok(file.map(|file| (file.meta, file.state)))
     }
