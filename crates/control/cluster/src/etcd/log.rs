@@ -123,6 +123,9 @@ impl Log {
     /// Processes watch events and proposals until the replica needs a reload, and returns the reason.
     async fn follow(&mut self, mut watch: Watch) -> ReloadReason {
         let mut group = Vec::new();
+        // Unlike a sleep, this is not postponed by the events of a busy cluster.
+        let mut probes = tokio::time::interval_at(tokio::time::Instant::now() + RETRY_DELAY, RETRY_DELAY);
+        probes.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let is_refused = self.shared.view().problems.contains_key(&ProblemKind::Writing);
             let step = tokio::select! {
@@ -132,7 +135,7 @@ impl Log {
                 },
                 1.. = self.proposals.recv_many(&mut group, MAX_BATCH_SIZE) => self.append(std::mem::take(&mut group)).await,
                 // Probe with a no-op write, or the error would persist until the next real write.
-                () = tokio::time::sleep(RETRY_DELAY), if is_refused => {
+                _ = probes.tick(), if is_refused => {
                     let entry = Entry::Members(self.shared.view().replica.members.clone());
                     let (answer, _waiting) = oneshot::channel();
                     self.append(vec![Proposal { entry, answer }]).await
