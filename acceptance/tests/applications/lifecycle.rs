@@ -20,6 +20,7 @@ use std::process::Command;
 const CASES: &[Case<Fixture>] = &[
     case("an unhealthy first start is not killed, and up succeeds when it has finished", slow_first_start),
     case("docker stop and start keep the container and its task", stop_and_start),
+    case("start, restart and restart policies keep the container, also for docker compose", kept_container),
     case("an update is rolled back only if it cannot have written data", rollback_hazard),
     full("status names a container that a user has stopped", stopped_status),
     full("up gives up at its timeout, and leaves the containers alone", timeout),
@@ -99,6 +100,64 @@ fn stop_and_start(bench: &Fixture) {
     bench.done(&["unpause"]);
     await_containers(bench, "1/1");
     assert_eq!(docker.list("tasks").map(|tasks| tasks.len()), Ok(1));
+}
+
+fn kept_container(bench: &Fixture) {
+    let script = "echo run >> /runs; wc -l < /runs; until rm /exit 2> /dev/null; do sleep 0.1; done; exit 1";
+    let file = |version: u32| {
+        format!(
+            "services:
+  web: {{image: sample:1, restart: always, environment: [V={version}], command: [sh, -c, '{script}']}}
+  seed: {{image: sample:1, restart: 'no', command: 'true'}}"
+        )
+    };
+    bench.up(&file(1));
+    bench.up(&file(2));
+    let (docker, id) = (bench.nodes.docker(1), bench.done(&["ps", "-q", "web"]));
+    let compose = |command: &str| {
+        let file = bench.nodes.path("app/compose.yaml");
+        docker.by(acceptance::docker::compose()).ok(&format!("-f {} {command}", file.display()));
+    };
+    let log = |runs: u32| Vec::from_iter((1..=runs).map(|run| run.to_string())).join("\n");
+    let await_run = |runs: u32| {
+        wait::until(&format!("run {runs} of the container"), WAIT_TIMEOUT, || {
+            let seen = docker.ok("logs app-web-1");
+            wait::that(seen == log(runs), seen)?;
+            let running = bench.done(&["ps", "-q", "web"]);
+            wait::that(running == id, running)
+        });
+    };
+    let output = fs::File::create(bench.nodes.path("followed")).expect("a file");
+    let mut follow = bench.gantry().command(["compose", "-p", "app", "logs", "-f", "--no-log-prefix", "web"]);
+    let _follower = ChildGuard(vec![follow.stdout(output).spawn().expect("a client")]);
+    bench.done(&["restart"]);
+    await_run(2);
+    bench.done(&["stop"]);
+    bench.done(&["start"]);
+    await_run(3);
+    docker.ok("exec app-web-1 touch /exit");
+    await_run(4);
+    bench.done(&["stop"]);
+    compose("start");
+    await_run(5);
+    assert_eq!(bench.done(&["logs", "--no-log-prefix", "web"]), log(5));
+    wait::until("the follower has printed each line once", WAIT_TIMEOUT, || {
+        let followed = fs::read_to_string(bench.nodes.path("followed")).unwrap_or_default();
+        wait::that(followed.trim() == log(5), followed)
+    });
+    // Each line belongs to one task. The first version's container has been removed with its task.
+    let lines = docker.ok("service logs --raw app_web");
+    let mut lines = Vec::from_iter(lines.lines());
+    lines.sort_unstable();
+    assert_eq!(lines.join("\n"), log(5));
+    let tasks = docker.ok("service ps -q app_web");
+    let previous = tasks.lines().nth(1).expect("an earlier task");
+    assert_eq!(docker.ok(&format!("service logs --raw --tail 1 {previous}")), "4");
+    compose("restart");
+    await_run(6);
+
+    bench.done(&["up", "--force-recreate"]);
+    assert_eq!(bench.exec("web", &["cat", "/runs"]), "run");
 }
 
 fn stopped_status(bench: &Fixture) {

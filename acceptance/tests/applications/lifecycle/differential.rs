@@ -81,12 +81,7 @@ enum Probe {
 const UP: Step = Run("compose up -d");
 const GO: Step = Write("go", "");
 const NEXT_VERSION: Step = Write(".env", "VERSION=2\n");
-const NEW_CONTAINER: Step = Differs {
-    probe: Containers("app"),
-    docker: "1",
-    gantry: "2",
-    documented: "A stopped or restarted container is replaced",
-};
+const ONE_CONTAINER: Step = Same(Containers("app"), "1");
 
 const SEQUENCES: &[Sequence] = &[
     Sequence {
@@ -199,7 +194,7 @@ const SEQUENCES: &[Sequence] = &[
             UP,
             Same(Starts("app"), "2"),
             Same(Starts("never"), "2"),
-            NEW_CONTAINER,
+            ONE_CONTAINER,
         ],
     },
     Sequence {
@@ -238,6 +233,9 @@ const SEQUENCES: &[Sequence] = &[
             Write("word", "three\n"),
             Run("compose start"),
             Same(File("seen"), "one\ntwo\nthree"),
+            ONE_CONTAINER,
+            Run("compose up -d --force-recreate"),
+            Same(Containers("app"), "2"),
         ],
     },
     Sequence {
@@ -254,12 +252,7 @@ const SEQUENCES: &[Sequence] = &[
             Run("compose start app"),
             Same(State("app"), "running"),
             Same(Log("app"), "started\nstarted\nstarted"),
-            Differs {
-                probe: Containers("app"),
-                docker: "1",
-                gantry: "3",
-                documented: "A restart creates a new container",
-            },
+            ONE_CONTAINER,
         ],
     },
     Sequence {
@@ -276,7 +269,7 @@ const SEQUENCES: &[Sequence] = &[
             Same(Starts("app"), "3"),
             Same(Starts("seed"), "2"),
             Same(State("app"), "running"),
-            NEW_CONTAINER,
+            ONE_CONTAINER,
         ],
     },
     Sequence {
@@ -326,12 +319,9 @@ const SEQUENCES: &[Sequence] = &[
             Same(State("app"), "exited"),
             Same(Starts("app"), "1"),
             Spawn("docker start app"),
-            Differs {
-                probe: ExitCode,
-                docker: "0",
-                gantry: "1",
-                documented: "Rejected if the container exited by itself",
-            },
+            Same(ExitCode, "0"),
+            Same(Starts("app"), "2"),
+            ONE_CONTAINER,
         ],
     },
 ];

@@ -87,6 +87,10 @@ pub struct Service {
     /// with the Compose lifecycle use this field.
     #[serde(rename = "GantryStartVersion", skip_serializing_if = "is_zero")]
     pub start_version: u64,
+    /// How many of the latest increments of `ForceUpdate` were restarts. These keep the containers of a
+    /// service with the Compose lifecycle.
+    #[serde(rename = "GantryRestarts", skip_serializing_if = "is_zero")]
+    pub restarts: u64,
     /// The object version at which the spec last changed. The store sets this field.
     ///
     /// A client's update includes the version that the client last read. The update conflicts only if the

@@ -103,6 +103,21 @@ string_enum! {
     NewImage = "new-image",
 }
 
+/// A container that outlives its task, with its files and its log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InheritedContainer {
+    /// The ID of the container.
+    #[serde(rename = "ContainerID")]
+    pub container_id: ReportedContainerId,
+    /// The task that used the container last.
+    #[serde(rename = "TaskID")]
+    pub task_id: TaskId,
+    /// The node that has the container.
+    #[serde(rename = "NodeID")]
+    pub node_id: NodeId,
+}
+
 /// A task (Docker API: `Task`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -168,6 +183,9 @@ pub struct Task {
     /// listening sockets.
     #[serde(rename = "GantryInheritedSandbox", skip_serializing_if = "Option::is_none")]
     pub inherited_sandbox: Option<TaskId>,
+    /// The container of an earlier task in the slot, which this task takes over if it runs on the same node.
+    #[serde(rename = "GantryInheritedContainer", skip_serializing_if = "Option::is_none")]
+    pub inherited_container: Option<Box<InheritedContainer>>,
     /// If a live migration created this task, identifies the original task. This task takes over the original
     /// task's memory and addresses.
     #[serde(rename = "GantryMovedFrom", skip_serializing_if = "Option::is_none")]
@@ -225,6 +243,16 @@ impl Task {
     /// to take its place safely: it is a singleton, or has exclusive access to a cluster volume.
     pub fn needs_lease(&self) -> bool {
         self.spec.singleton || self.cluster_volumes.iter().any(|claim| claim.is_exclusive)
+    }
+
+    /// Returns the ID of the container that the task's node has reported.
+    pub fn container_id(&self) -> Option<&ReportedContainerId> {
+        self.status.container_status.as_ref().map(|it| &it.container_id).filter(|id| !id.is_empty())
+    }
+
+    /// Returns the container that the task takes over on the node to which it is assigned.
+    pub fn reused_container(&self) -> Option<&InheritedContainer> {
+        self.inherited_container.as_deref().filter(|it| it.node_id == self.node_id)
     }
 
     /// Returns whether a user stopped or removed the container. Such a task is not replaced.
@@ -481,6 +509,7 @@ impl Keyed for Task {
             service_initialized: _,
             first_start: _,
             inherited_sandbox: _,
+            inherited_container: _,
             moved_from: _,
             trace: _,
             work: _,

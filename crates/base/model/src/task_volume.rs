@@ -333,7 +333,7 @@ impl Task {
     }
 
     /// Returns whether this task must wait for the task `stopping` to exit before it starts. Waiting is
-    /// required if both tasks write to the same data on the same node.
+    /// required if both tasks use the same container, or write to the same data on the same node.
     ///
     /// There are two exceptions. A task does not wait for a different replica of its own service. In a
     /// handover, the new task does not wait for the old task.
@@ -348,6 +348,7 @@ impl Task {
         let shares_data = !self.writable_data().is_disjoint(&stopping.writable_data())
             || (is_renamed || self.service_id == stopping.service_id) && self.spec.may_alias(&stopping.spec);
         !is_sibling && !is_handover && shares_data
+            || self.reused_container().is_some_and(|it| stopping.container_id() == Some(&it.container_id))
     }
 
     /// Returns the source of each cluster mount with its template expanded, and whether it is read-only.

@@ -16,7 +16,7 @@ pub enum Action {
     Stop,
     /// Starts stopped services in dependency order, restoring their replica counts.
     Start,
-    /// Replaces the services' containers one at a time, like a rolling update.
+    /// Stops and starts the services' containers, one replica at a time.
     Restart,
 }
 

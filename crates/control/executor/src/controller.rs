@@ -235,7 +235,15 @@ impl Controller {
     fn view(&self) -> Option<ContainerView> {
         let known = self.known.lock().clone();
         if let Some(id) = known {
-            return self.engine.containers.get(id.as_str()).ok();
+            // The slot's next task may have taken the container over.
+            let is_own = |view: &ContainerView| {
+                view.spec
+                    .program
+                    .labels
+                    .get(LABEL_TASK_ID)
+                    .is_some_and(|it| it == self.context.task.id.as_str())
+            };
+            return self.engine.containers.get(id.as_str()).ok().filter(is_own);
         }
         let view = find(&self.engine, &self.context.task.id)?;
         self.remember(&view.id);
@@ -304,8 +312,8 @@ impl Controller {
             Lifecycle::Compose | Lifecycle::OneOff | Lifecycle::Once => "gantry compose start".to_owned(),
         };
         let reason = format!(
-            "the container belongs to a task of service {service}, and that task has terminated. To get a \
-             new container, run `{command}`"
+            "the container belongs to a task of service {service}, and that task has terminated. To start \
+             the service, run `{command}`"
         );
         self.engine.containers.disable(id.as_str(), reason).await;
     }
@@ -474,7 +482,10 @@ impl Controller {
         let spec = self.spec().ok_or_else(|| Failure::NoSpec(self.context.task.id.clone()))?;
         self.check_volumes().await?;
         crate::preflight::check_volume_owners(&self.engine, &spec.mounts)?;
-        self.images.ensure_main(spec).await?;
+        let inherited = self.inherited();
+        if inherited.is_none() {
+            self.images.ensure_main(spec).await?;
+        }
         for image in Vec::from_iter(spec.init_images()) {
             self.images.ensure_mounted(image, spec).await?;
         }
@@ -492,11 +503,40 @@ impl Controller {
             request.anonymous_volumes = Some(self.context.task.replica().anonymous_volumes());
         }
         debug_assert!(request.spec.program.labels.contains_key(LABEL_TASK_ID));
-        step("create container", &[], self.create(spec, request)).await?;
+        match inherited {
+            Some(old) => step("reconfigure container", &[], self.take_over(old, request)).await?,
+            None => step("create container", &[], self.create(spec, request)).await?,
+        }
         // Assign IDs now so that they are reported with the `Ready` state. Starting can take minutes.
         self.identify_volumes(&self.needed()?).await?;
         self.is_prepared.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Returns the container that an earlier task has left to this one, if it can still be used.
+    fn inherited(&self) -> Option<ContainerView> {
+        let id = self.context.task.reused_container()?.container_id.as_str();
+        self.engine.containers.get(id).ok().filter(|view| {
+            matches!(view.state.status, ContainerStatus::Created | ContainerStatus::Exited)
+                && self.engine.containers.is_disabled(id)
+                && view.image_id.is_some_and(|image| self.images.store().image(&image).is_ok())
+        })
+    }
+
+    async fn take_over(&self, old: ContainerView, request: CreateRequest) -> Result<(), TaskError> {
+        let (name, holder) = (container::container_name(&self.context), self.name_holder());
+        let (engine, creating) = (self.engine.clone(), Arc::clone(&self.creating).lock_owned().await);
+        let reconfigure = async move {
+            let _creating = creating;
+            if old.name != name {
+                if let Some(holder) = holder {
+                    free_name(&engine, &holder).await?;
+                }
+                engine.containers.rename(old.id.as_str(), &name).await?;
+            }
+            engine.containers.reconfigure(old.id.as_str(), request).await
+        };
+        Ok(gantry_task::spawn(reconfigure).await??)
     }
 
     async fn create(&self, spec: &ContainerSpec, request: CreateRequest) -> Result<(), TaskError> {

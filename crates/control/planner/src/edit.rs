@@ -72,6 +72,9 @@ fn with_spec(
     let is_abandoned = staged.as_ref().is_some_and(|it| !staging::needs_promotion(&it.stable_spec, &spec));
     let new_tasks = is_abandoned || asks_for_new_tasks(&service.spec, &spec);
     let mut updated = Service { staged_update: staged.map(Box::new), ..service.clone() };
+    if spec.task_template.force_update != service.spec.task_template.force_update {
+        updated.restarts = 0;
+    }
     if spec.mode != service.spec.mode || spec.is_stopped() {
         // Restart autoscaling from the configured replica count.
         updated.scale = None;

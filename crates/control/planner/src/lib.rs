@@ -123,7 +123,7 @@ pub use draft::Plan;
 pub use gantry_resources::constraint;
 pub use ids::Ids;
 pub use object::{ClusterNetwork, ClusterRecord, ClusterSecrets, Object, ObjectRef};
-pub use orchestrator::{plans, promote};
+pub use orchestrator::{is_container_replaced, plans, promote};
 pub use plan::{Planner, plan};
 pub use state::State;
 pub use table::{Changed, Keyed};

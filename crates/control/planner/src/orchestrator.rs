@@ -1,6 +1,7 @@
 //! Orchestrators create and stop a service's tasks. Each service mode has its own orchestrator, and every
 //! orchestrator groups tasks into slots.
 
+mod container;
 mod evict;
 mod gate;
 mod global;
@@ -14,6 +15,7 @@ mod staged;
 mod stateful;
 mod update;
 
+pub use container::is_container_replaced;
 pub use evict::evict;
 pub use gate::open_gates;
 pub use reap::{mark_orphans, reap_attachments, reap_removed_service};

@@ -4,7 +4,8 @@
 //! [`spread`] over the label values in their placement preferences, favoring nodes with the fewest tasks of
 //! the service and then the fewest tasks overall. A task with a volume must run where its data is
 //! ([`crate::volume`]), and a handover [`successor`] must run on its predecessor's node. A task
-//! with a new image returns to its predecessor's node, which has prefetched it, if that keeps the spread.
+//! with a new image returns to its predecessor's node, which has prefetched it, if that keeps the spread. A
+//! task that inherits a container returns to that container's node, unless it keeps failing there.
 //!
 //! A [`member`] of a stateful service returns to its node. Members are scheduled first, then the tasks of
 //! other services, then jobs by priority. A job that does not fit can [`preempt`] lower-priority jobs.
@@ -33,6 +34,8 @@ pub use quota::waits_for_quota;
 use crate::allocator::TaskNetworks;
 use crate::cluster_volume::Demand;
 use crate::draft::Draft;
+use crate::eligibility::is_lost;
+use crate::index::wanted;
 use crate::lease::predecessor;
 use crate::prefetch_gate::outdated;
 use crate::state::State;
@@ -40,7 +43,7 @@ use crate::table::Handle;
 use crate::unallocated::Unallocated;
 use crate::volume::{self, Location};
 use filter::{Failures, Filter, NO_NODE, NodeWithLoad, Requirements};
-use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::node::Node;
 use gantry_model::task::{NetworkAttachment, PendingCause, Task, TaskState};
 use gantry_resources::volume::Volume;
@@ -369,10 +372,14 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
             }
         };
         let former = prefetched.get(&task.slot).and_then(|node| field.index_of(node));
-        let places: Vec<usize> = match &data {
+        let inherited = task.inherited_container.clone();
+        let home = inherited.as_ref().and_then(|it| field.index_of(&it.node_id));
+        let home = home.filter(|it| picker.as_ref().is_some_and(|picker| !picker.is_troubled(*it)));
+        let mut places: Vec<usize> = match &data {
             Some(data) => field.index_of(&data.node.id).into_iter().collect(),
             None => Neighbors::for_task(&draft.state, task)
                 .map(|neighbors| beside(field, &neighbors))
+                .or_else(|| Some(vec![home?]))
                 .or_else(|| {
                     Some(vec![former.filter(|it| {
                         picker.as_mut().is_some_and(|picker| picker.may_stay(draft, field, *it))
@@ -380,11 +387,18 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
                 })
                 .unwrap_or_default(),
         };
+        places.sort_by_key(|place| Some(*place) != home);
         if let Some(picker) = &mut picker
             && let Some(place) = picker.first_allowed(draft, field, places)
         {
             assign(draft, handle, &field.nodes[place], &needs, attachments);
             picker.placed_apart(draft, field, place);
+            continue;
+        }
+        // The predecessor's ports and resources are about to be free.
+        if inherited.is_some_and(|it| is_stopping(draft, &it.task_id)) {
+            let message = "waiting for the container to stop";
+            wait(draft, handle, PendingStatus { message, ..PendingStatus::held_back("") }, attachments);
             continue;
         }
         if let Some(data) = data {
@@ -409,6 +423,12 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
     if let Some(picker) = picker {
         picker.finish(field);
     }
+}
+
+/// Returns whether a task has been asked to stop, and its node can be expected to report that it has.
+fn is_stopping(draft: &mut Draft<'_>, id: &TaskId) -> bool {
+    let task = draft.state.task(id).filter(|task| !wanted(task) && !task.status.state.is_terminal()).cloned();
+    task.is_some_and(|task| !is_lost(draft, &task.node_id))
 }
 
 /// Returns, by slot, the nodes of the tasks that `new` and its siblings replace with other images. These

@@ -44,6 +44,7 @@ mod observe;
 mod pods;
 mod preflight;
 mod ps;
+mod reconfigure;
 mod remove;
 mod reopen;
 mod restart;

@@ -120,8 +120,10 @@ impl ContainerIndex {
     pub fn take_name(&self, name: &str, id: &ContainerId) -> Result<()> {
         let mut index = self.write();
         match index.names.get(name) {
-            Some(other) => Err(Error::NameInUse { name: name.to_owned(), id: other.to_string() }),
-            None => {
+            Some(other) if other != id => {
+                Err(Error::NameInUse { name: name.to_owned(), id: other.to_string() })
+            }
+            _ => {
                 index.names.insert(name.to_owned(), id.clone());
                 Ok(())
             }

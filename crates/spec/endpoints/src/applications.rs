@@ -88,7 +88,7 @@ endpoints! {
         name: String,
     } body(LifecycleRequest) -> 202 Json<DeployResponse>;
 
-    /// Starts a deployment that replaces the containers of services.
+    /// Starts a deployment that restarts the containers of services.
     RestartApplication: POST "/gantry/applications/{name}/restart" {
         /// The name of the application.
         name: String,

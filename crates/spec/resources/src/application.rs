@@ -140,6 +140,8 @@ pub enum Recreate {
     IfNeeded,
     /// Always replace tasks (`--force-recreate`).
     Always,
+    /// Always replace tasks, but keep their containers if the service has the Compose lifecycle.
+    Restart,
     /// Never replace tasks (`--no-recreate`).
     Never,
 }
@@ -148,7 +150,7 @@ impl Recreate {
     /// Returns whether this policy replaces a service's tasks. `is_needed` is true if the tasks have failed
     /// or if a dependency of the service has changed.
     pub fn applies(self, is_needed: bool) -> bool {
-        self == Self::Always || (self == Self::IfNeeded && is_needed)
+        matches!(self, Self::Always | Self::Restart) || (self == Self::IfNeeded && is_needed)
     }
 }
 

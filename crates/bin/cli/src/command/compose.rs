@@ -105,7 +105,7 @@ pub enum Action {
     Version(Version),
     /// Run a one-off command on a service
     Run(Box<run::Arguments>),
-    /// Restart services by replacing their containers one at a time
+    /// Restart services, one container at a time
     Restart(stop::Restart),
     /// Stop services
     Stop(stop::Stop),

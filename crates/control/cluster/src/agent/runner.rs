@@ -45,9 +45,9 @@ impl SettledIndex {
 
 /// Local tasks that have been asked to stop but may still be writing data.
 ///
-/// If a new task shares data with a task in this set, the new task waits before starting. The two tasks
-/// therefore never write concurrently. This rule applies even if the tasks belong to different services, or
-/// if the old task has already been deleted from the store.
+/// If a new task shares data or its container with a task in this set, the new task waits before starting.
+/// The two tasks therefore never write concurrently. This rule applies even if the tasks belong to different
+/// services, or if the old task has already been deleted from the store.
 #[derive(Debug, Clone, Default)]
 pub struct StoppingWriters(watch::Sender<BTreeMap<TaskId, Task>>);
 
@@ -56,7 +56,7 @@ impl StoppingWriters {
         let desired_state = if goal >= Goal::Remove { TaskState::Remove } else { TaskState::Shutdown };
         // For a service's first task, anonymous volumes are only known from the container's reported status.
         let task = Task { status: reports.get(&task.id).unwrap_or_default(), desired_state, ..task.clone() };
-        if task.spec.writes_data() || !task.writable_data().is_empty() {
+        if task.spec.writes_data() || !task.writable_data().is_empty() || task.spec.lifecycle.is_compose() {
             self.0.send_modify(|all| drop(all.insert(task.id.clone(), task)));
         }
     }
@@ -204,6 +204,7 @@ impl Driver {
     async fn live(&mut self, id: &TaskId) -> RunOutcome {
         let before = self.reports.get(id).map_or(TaskState::New, |status| status.state);
         let found = self.controller.adopt().await;
+        let inherits = found == Adopted::Nothing && self.task.reused_container().is_some();
         if found == Adopted::Nothing {
             if before >= TaskState::Starting {
                 let reason = match self.task.operation {
@@ -222,16 +223,22 @@ impl Driver {
                 return RunOutcome::StopRequested;
             }
             self.report(id, TaskState::Preparing, "preparing").await;
-            let controller = Arc::clone(&self.controller);
-            match self.unless_stopped(controller.prepare()).await {
-                None => return RunOutcome::StopRequested,
-                Some(Err(error)) => return RunOutcome::Failed(TaskState::Rejected, error),
-                Some(Ok(())) => {}
+            if !inherits && let Err(end) = self.prepare().await {
+                return end;
             }
         }
         if found != Adopted::Exited {
             self.report(id, TaskState::Ready, "prepared").await;
             self.reached(Goal::Run).await;
+            if inherits {
+                // Until now, the container has shown how its last run ended.
+                let stopped = self.writers.clone().wait_stopped(self.task.clone());
+                self.unless_stopped(stopped).await;
+                if let Err(end) = self.prepare().await {
+                    return end;
+                }
+                self.report(id, TaskState::Ready, "prepared").await;
+            }
             if found != Adopted::Running
                 && let Err(error) = Box::pin(self.mount_volumes()).await
             {
@@ -268,6 +275,12 @@ impl Driver {
             Some(Ok(exit)) => RunOutcome::Exited(exit),
             Some(Err(error)) => RunOutcome::Failed(TaskState::Failed, error),
         }
+    }
+
+    async fn prepare(&mut self) -> Result<(), RunOutcome> {
+        let controller = Arc::clone(&self.controller);
+        let prepared = self.unless_stopped(controller.prepare()).await.ok_or(RunOutcome::StopRequested)?;
+        prepared.map_err(|error| RunOutcome::Failed(TaskState::Rejected, error))
     }
 
     /// Mounts the task's cluster volumes unless it is asked to stop, and shows in its status what it waits

@@ -215,18 +215,21 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
     loop {
         changes.borrow_and_update();
         let state = manager.store.read();
-        let mut orders: BTreeMap<(NodeId, Option<Timestamp>), Vec<Task>> = BTreeMap::new();
+        let mut orders: BTreeMap<(NodeId, Option<Timestamp>, Period), Vec<Task>> = BTreeMap::new();
         request.options.follow &= !(answers.is_empty() && request.is_over(&state));
-        for task in request.open_tasks(&state, &asked) {
-            let key = (task.node_id.clone(), request.marks.time(&task.id));
+        let open = request.open_tasks(&state, &asked);
+        let periods = periods(&state, &open);
+        for task in open {
+            let period = periods.get(&task.id).copied().unwrap_or_default();
+            let key = (task.node_id.clone(), request.marks.time(&task.id), period);
             orders.entry(key).or_default().push(task);
         }
         if !request.options.follow {
-            manager.await_sessions(orders.keys().map(|(node, _)| node.clone()).collect()).await;
+            manager.await_sessions(orders.keys().map(|(node, ..)| node.clone()).collect()).await;
         }
-        for ((node, since), tasks) in orders {
+        for ((node, since, period), tasks) in orders {
             let ids: Vec<_> = tasks.iter().map(|task| (task.id.clone(), task.status.state)).collect();
-            match ask_node(&manager, &request.options, &node, since, tasks).await {
+            match ask_node(&manager, period.limit(&request.options), &node, since, tasks).await {
                 Ok(messages) => {
                     asked.extend(ids.iter().map(|(id, _)| id.clone()));
                     answers.spawn(pass_on(messages, node, ids, request.marks.clone(), sender.clone()));
@@ -272,6 +275,42 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
         }
         tokio::time::sleep(manager.timing.debounce).await;
     }
+}
+
+/// The part of a container's log that belongs to one of its tasks, by the clock of its node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Period {
+    since: Option<Timestamp>,
+    until: Option<Timestamp>,
+}
+
+impl Period {
+    fn limit(self, options: &LogOptions) -> LogOptions {
+        LogOptions {
+            since: options.since.max(self.since),
+            until: options.until.into_iter().chain(self.until).min(),
+            follow: options.follow && self.until.is_none(),
+            ..options.clone()
+        }
+    }
+}
+
+/// Divides the logs of the containers of `open` among the tasks that have run in them. The output of a task
+/// that has been deleted goes to its successor.
+fn periods(state: &State, open: &[Task]) -> BTreeMap<TaskId, Period> {
+    let services: BTreeSet<&ServiceId> =
+        open.iter().filter(|task| task.spec.lifecycle.is_compose()).map(|task| &task.service_id).collect();
+    let all = services.into_iter().flat_map(|id| state.tasks_of_service(id));
+    let mut tasks: Vec<_> = all.filter(|task| task.container_id().is_some()).collect();
+    tasks.sort_by_key(|task| (task.container_id(), task.created_at));
+    let mut periods = BTreeMap::<TaskId, Period>::new();
+    for pair in tasks.windows(2).filter(|pair| pair[0].container_id() == pair[1].container_id()) {
+        let end = pair[0].status.timestamp.filter(|_| pair[0].status.state.is_terminal());
+        let end = end.map(|time| time.timestamp());
+        periods.entry(pair[0].id.clone()).or_default().until = end;
+        periods.entry(pair[1].id.clone()).or_default().since = end;
+    }
+    periods
 }
 
 /// Builds a log entry with an error message for each task whose logs are unavailable, so that users do not
@@ -334,7 +373,7 @@ async fn pass_on(
 /// Requests task logs from a node. When resuming, `since` is the timestamp of the last delivered message.
 async fn ask_node(
     manager: &Manager,
-    options: &LogOptions,
+    mut options: LogOptions,
     node: &NodeId,
     since: Option<Timestamp>,
     tasks: Vec<Task>,
@@ -344,7 +383,6 @@ async fn ask_node(
     let name =
         crate::identity::random::<17>().map_err(|e| Error::from_cause("generate a subscription ID", &e))?;
     let subscription = TaskId::from_random(name).to_string();
-    let mut options = options.clone();
     if since.is_some() {
         (options.since, options.tail) = (since, None);
     }

@@ -16,7 +16,7 @@ use gantry_model::id::{ResourceId, ServiceId};
 use gantry_model::service::{PortConfig, STOPPED_CONSTRAINT, Service, ServiceSpec, UpdateState};
 use gantry_rbac::record::{RecordType, User};
 use gantry_resources::application::{
-    Application, Component, DeploymentState, DeploymentStatus, Failure, Stage, Write, service_key,
+    Application, Component, DeploymentState, DeploymentStatus, Failure, Recreate, Stage, Write, service_key,
 };
 use gantry_resources::release::{Release, ReleaseState};
 use jiff::{SignedDuration, Timestamp};
@@ -184,10 +184,14 @@ impl Step<'_> {
             stateful.inspect(|id| self.start_stopped_members(id));
             let is_needed = rollout.follows_change(key) || current.is_some_and(ServiceState::needs_restart);
             if let Some(wanted) = spec.services.get(*key).filter(|_| self.plan.changes.len() < MAX_WRITES) {
-                let force =
-                    wanted.recreate.applies(is_needed) || current.is_some_and(ServiceState::needs_start);
-                self.apply_service(key, wanted, force && !wanted.spec.is_stopped())
-                    .map_err(|error| refusal(key, &error))?;
+                let needs_start = current.is_some_and(ServiceState::needs_start);
+                let force = match wanted.recreate {
+                    _ if wanted.spec.is_stopped() => None,
+                    Recreate::Always => Some(Force::Recreate),
+                    policy if needs_start || policy == Recreate::Restart => Some(Force::Restart),
+                    policy => policy.applies(is_needed).then_some(Force::Recreate),
+                };
+                self.apply_service(key, wanted, force).map_err(|error| refusal(key, &error))?;
             }
         }
         let unfinished = rollout.unfinished();
@@ -270,7 +274,12 @@ impl Step<'_> {
     }
 
     /// Creates or updates a service unless it is already up to date.
-    fn apply_service(&mut self, key: &str, wanted: &Component, force: bool) -> Result<(), ValidationError> {
+    fn apply_service(
+        &mut self,
+        key: &str,
+        wanted: &Component,
+        force: Option<Force>,
+    ) -> Result<(), ValidationError> {
         let old = self.state.service_named(&wanted.spec.name).cloned();
         let mut spec = wanted.spec.clone();
         match (&wanted.write, old) {
@@ -280,7 +289,7 @@ impl Step<'_> {
                 }
                 // The restored release may be the candidate, which must not keep waiting for promotion.
                 let ends_staging = self.application.spec.is_rollback && old.staged_update.is_some();
-                if !force && !ends_staging && is_up_to_date(&self.state, &old.spec, &spec) {
+                if force.is_none() && !ends_staging && is_up_to_date(&self.state, &old.spec, &spec) {
                     self.status.applied.insert(key.to_owned());
                     // An earlier deployment's update to this spec is still in progress and may fail.
                     if old.update_status.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
@@ -292,8 +301,8 @@ impl Step<'_> {
                 // Carry the counter over: Compose files do not contain it, and changing it replaces all
                 // tasks.
                 spec.task_template.force_update =
-                    old.spec.task_template.force_update.wrapping_add(force.into());
-                self.update(&old, spec)?;
+                    old.spec.task_template.force_update.wrapping_add(force.is_some().into());
+                self.update(&old, spec, force)?;
             }
             (Write::Replace(id), Some(old)) if old.id == *id => {
                 self.push(write::removal(&old)?)?;
@@ -318,13 +327,22 @@ impl Step<'_> {
         self.push(Change::create(Object::Service(self.written(target, spec)?)))
     }
 
-    fn update(&mut self, old: &Service, mut spec: ServiceSpec) -> Result<(), ValidationError> {
+    fn update(
+        &mut self,
+        old: &Service,
+        mut spec: ServiceSpec,
+        force: Option<Force>,
+    ) -> Result<(), ValidationError> {
         edit::inherit_pull_auth(&mut spec, Some(&old.spec));
         let target = match self.application.spec.is_rollback {
             true => Target::Rollback(old),
             false => Target::Existing(old, old.version),
         };
-        self.push(Change::replace(Object::Service(self.written(target, spec)?)))
+        let mut service = self.written(target, spec)?;
+        if force == Some(Force::Restart) {
+            service.restarts = old.restarts.saturating_add(1);
+        }
+        self.push(Change::replace(Object::Service(service)))
     }
 
     fn written(&self, target: Target<'_>, spec: ServiceSpec) -> Result<Box<Service>, ValidationError> {
@@ -403,6 +421,15 @@ impl Step<'_> {
             self.extend(releases::remove_unused_data(&self.state, &metadata.name));
         }
     }
+}
+
+/// How a deployment replaces tasks whose template may be unchanged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Force {
+    /// The new tasks take over the containers, if the rest of the template allows it.
+    Restart,
+    /// The new tasks get new containers.
+    Recreate,
 }
 
 /// Returns `stored` with the replica count and any [`STOPPED_CONSTRAINT`] taken from `wanted`.

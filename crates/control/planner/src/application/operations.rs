@@ -24,7 +24,7 @@ pub enum Lifecycle {
     Stop,
     /// Restore the replica counts.
     Start,
-    /// Replace the containers.
+    /// Stop the containers and start them again.
     Restart,
 }
 
@@ -92,7 +92,7 @@ pub fn lifecycle(
             wanted.depends_on.values_mut().for_each(|dependency| dependency.restart = false);
         }
         if operation == Lifecycle::Restart {
-            wanted.recreate = Recreate::Always;
+            wanted.recreate = Recreate::Restart;
         }
         (service_key(&service.spec).to_owned(), wanted)
     };
@@ -106,12 +106,12 @@ pub fn lifecycle(
     Ok((deployment, warnings))
 }
 
-/// Gives the services that get new containers the new versions of their secrets and configs. Docker Compose
+/// Gives the services whose containers start the new versions of their secrets and configs. Docker Compose
 /// bind-mounts these files, so a container that starts sees their current contents.
 pub fn reload_files(state: &State, deployment: &mut DeployRequest, files: &MountedFiles) {
     for (key, Component { spec, recreate, .. }) in &mut deployment.services {
         let is_stopped = state.service_named(&spec.name).is_some_and(|old| old.spec.is_stopped());
-        let starts = is_stopped || *recreate == Recreate::Always;
+        let starts = is_stopped || *recreate == Recreate::Restart;
         let Some(container) = spec.task_template.container_spec.as_mut().filter(|_| starts) else { continue };
         for old in &mut container.secrets {
             let mounts = files.secret_mounts.get(key).into_iter().flatten();

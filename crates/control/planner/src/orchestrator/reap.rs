@@ -1,5 +1,6 @@
 //! The task reaper, which deletes terminal tasks beyond the cluster's history retention limit.
 
+use super::container;
 use super::restart::history_needed;
 use super::slot::{by_node, by_number, slots_of, slots_of_version};
 use crate::draft::Draft;
@@ -72,9 +73,12 @@ pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
         let mut surplus = slot.tasks().len() - limit;
         // A limit of one disables the history entirely.
         let first_failure = streak_start(slot.tasks().iter()).filter(|_| limit > 1);
+        // Deleting a task removes its container, which the next task may have yet to take over.
+        let holder = container::last_user(slot.tasks()).filter(|_| service.lifecycle().is_compose());
         for task in slot.earlier() {
             if surplus > 0 && is_history(task) {
-                if first_failure.is_none_or(|first| first.id != task.id) {
+                if first_failure.is_none_or(|it| it.id != task.id) && holder.is_none_or(|it| it.id != task.id)
+                {
                     draft.delete(ObjectRef::Task(task.id.clone()));
                 }
                 surplus -= 1;

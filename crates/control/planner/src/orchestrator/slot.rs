@@ -3,7 +3,7 @@
 //! replaced.
 
 use super::restart::{self, Verdict};
-use super::update;
+use super::{container, update};
 use crate::constraint::Constraints;
 use crate::draft::{Draft, new_task};
 use crate::eligibility::{Fitness, fitness, is_lost};
@@ -202,6 +202,7 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
         start_after,
         restart_count: slot.map_or(0, |slot| restart::restart_count(service, slot)),
         first_start: first_start(service, slot),
+        inherited_container: slot.and_then(|slot| container::inherited(draft, service, slot.tasks())),
         trace: if is_first { service.trace.clone() } else { String::new() },
         ..new_task(draft, service)
     };

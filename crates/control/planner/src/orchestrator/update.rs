@@ -11,11 +11,12 @@
 //! The update pauses if old tasks remain or a new one has failed permanently, and otherwise continues until
 //! the new tasks are running.
 
+use super::container;
 use super::restart::{has_finished, starts_again_after_success, stopped_by_managers};
 use super::slot::{Occupancy, Slot, SlotKey, Start, fill};
 use crate::allocator::lacks_ingress_address;
 use crate::draft::{Draft, host_ports, template_of};
-use crate::index::wanted;
+use crate::index::{is_live, wanted};
 use crate::scheduler::{waits_for_port, waits_for_quota};
 use crate::state::State;
 use crate::status::is_up_to_date;
@@ -435,7 +436,12 @@ fn start_batch(
     // Update non-running slots first, since that costs no availability.
     dirty.sort_by_key(|(_, slot)| slot.current().is_some_and(|task| task.status.state == TaskState::Running));
     for (key, slot) in dirty.into_iter().take(free) {
-        if config.order() == UpdateOrder::StartFirst {
+        let only = slot.current().filter(|_| !slot.earlier().iter().any(|task| is_live(task)));
+        if let Some(old) = only.filter(|task| container::is_restarted(service, task)) {
+            // There is nothing to prepare until the container has stopped.
+            draft.desire(old, TaskState::Shutdown);
+            fill(draft, service, key, Some(slot), Start::AfterOthers);
+        } else if config.order() == UpdateOrder::StartFirst {
             fill(draft, service, key, Some(slot), Start::Now);
         } else {
             fill(draft, service, key, Some(slot), Start::AfterOthers);

@@ -132,6 +132,11 @@ impl<'r> Picker<'r> {
         places.into_iter().find(|place| self.allows(draft, field, *place))
     }
 
+    /// Returns whether the service's tasks have recently kept failing on a node.
+    pub fn is_troubled(&self, place: usize) -> bool {
+        self.history.troubled.contains(&place)
+    }
+
     /// Returns whether a task may replace one on the same node, because no other node would be a better
     /// choice once that one is gone.
     pub fn may_stay(&mut self, draft: &Draft<'_>, field: &NodeCache, place: usize) -> bool {

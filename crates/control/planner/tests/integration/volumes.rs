@@ -89,6 +89,16 @@ fn a_task_waits_for_the_node_of_its_volume_unless_that_is_a_cache() {
 }
 
 #[test]
+fn other_nodes_learn_where_a_volume_is() {
+    use gantry_planner::volume::{Elsewhere, elsewhere};
+    let mut world = World::new(2);
+    bind(&mut world, "data", &Volume { node_id: node(2), ..Volume::default() });
+    let ask = |number| Vec::from_iter(elsewhere(&world.state, &node(number), &["data".into(), "new".into()]));
+    assert_eq!(ask(1), [("data".into(), Elsewhere::Node("host2".into()))]);
+    assert_eq!(ask(2), []);
+}
+
+#[test]
 fn an_update_that_cannot_run_beside_the_data_leaves_the_old_task_running() {
     let mut world = World::new(2);
     let mut spec = with_volumes("db", 1, &["data"]);

@@ -180,12 +180,21 @@ impl World {
                         self.short.contains(image),
                     ),
                 };
-                let status = TaskStatus {
+                let mut status = TaskStatus {
                     state: *state,
                     condition,
                     timestamp: Some(self.now.into()),
                     ..task.status.clone()
                 };
+                let container = match (task.reused_container(), *state) {
+                    (None, TaskState::Ready) => Some(task.id.as_str()),
+                    (Some(reused), TaskState::Starting) => Some(reused.container_id.as_str()),
+                    _ => None,
+                };
+                if let Some(id) = container.filter(|_| task.spec.lifecycle.is_compose()) {
+                    status.container_status.get_or_insert_default().container_id =
+                        gantry_model::id::ReportedContainerId::parse(id).expect("an id");
+                }
                 reports.push(Change::Status { task: task.id.clone(), status });
             }
         }

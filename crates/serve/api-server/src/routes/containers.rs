@@ -1,6 +1,7 @@
 //! The `/containers` endpoints for listing, inspecting and creating containers. Submodules implement the
 //! rest.
 
+mod applications;
 mod archive;
 mod attach;
 mod lifecycle;
@@ -79,6 +80,9 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     let mut found = daemon.engine.containers.list_filtered(&filters.to_lists(), all, None)?;
     found
         .retain(|container| principal.sees(Kind::Container, &container.name, &container.spec.program.labels));
+    if applications::is_from_compose(&filters) {
+        found.retain(|container| !applications::is_replaced(&daemon, container));
+    }
     found.truncate(limit.unwrap_or(usize::MAX));
     let links =
         daemon.engine.containers.link_names(|name, labels| principal.sees(Kind::Container, name, labels));

@@ -84,7 +84,7 @@ export function ofServices(name: string, services: Service[], isOn: boolean) {
       <Opener open={async () => (await import("./redeploy")).askToRedeploy(name)}>Pull and redeploy</Opener>
       {!isOn
         ? deed("Start", "start", "All services will be restored to their previous replica counts.")
-        : <>{deed("Restart", "restart", "All containers will be replaced in a rolling restart.")}{deed("Stop", "stop", "This stops all of the application's containers. Other resources are kept, and you can start it again later.")}</>}
+        : <>{deed("Restart", "restart", "The containers of each service will be stopped and started again, one at a time.")}{deed("Stop", "stop", "This stops all of the application's containers. Other resources are kept, and you can start it again later.")}</>}
       <Opener kind="danger" open={remove}>Remove</Opener>
     </>
   );

@@ -15,7 +15,7 @@ use crate::units;
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
@@ -62,6 +62,8 @@ struct Writer {
     /// Log prefix, such as `web-1`.
     name: String,
     has_terminal: bool,
+    /// The tasks that have run in the container, oldest first: their IDs and the times of their last status.
+    runs: Vec<(String, String)>,
     order: (String, i64, String),
 }
 
@@ -73,7 +75,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     let (width, nodes) = (width(&name, &arguments, context).await?, Nodes::read(context).await?);
     for writer in writers(&name, &arguments, context).await? {
-        print(&writer, width, &arguments, &nodes).await?;
+        print(&writer, None, width, &arguments, &nodes).await?;
     }
     Ok(())
 }
@@ -97,12 +99,20 @@ pub async fn until<T>(
 ) -> Result<Option<T>> {
     let (width, nodes) = (width(name, arguments, context).await?, Nodes::read(context).await?);
     let mut all = writers(name, arguments, context).await?;
-    let (mut result, mut known, mut followed) = (None, BTreeSet::new(), FuturesUnordered::new());
+    let (mut result, mut known, mut followed) = (None, BTreeMap::new(), FuturesUnordered::new());
     tokio::pin!(end);
     loop {
-        let new = all.into_iter().filter(|writer| known.insert(writer.id.clone()));
-        let nodes = &nodes;
-        followed.extend(new.map(|writer| async move { print(&writer, width, arguments, nodes).await }));
+        for writer in all {
+            let Some(last) = writer.runs.last() else { continue };
+            // A stream ends with its run. After a restart, continue where the run that was followed has ended.
+            let since = match known.insert(writer.id.clone(), last.clone()) {
+                None => None,
+                Some((task, _)) if task == last.0 => continue,
+                Some(seen) => Some(writer.runs.iter().find(|it| it.0 == seen.0).unwrap_or(&seen).1.clone()),
+            };
+            let nodes = &nodes;
+            followed.push(async move { print(&writer, since, width, arguments, nodes).await });
+        }
         if result.is_some() && followed.is_empty() {
             return Ok(result);
         }
@@ -125,41 +135,58 @@ pub async fn until<T>(
 async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result<Vec<Writer>> {
     let chosen = project::chosen(name, &arguments.services, context).await?;
     let tasks: Value = context.client.json(Call::get("/tasks").query(project::of_application(name)?)).await?;
-    let writer = |task: &Value| {
+    let mut tasks: Vec<&Value> =
+        tasks.list("").iter().filter(|task| !container_id(task).is_empty()).collect();
+    tasks.sort_by_key(|task| (container_id(task), task.text("CreatedAt")));
+    let writer = |runs: &[&Value]| {
+        let task = *runs.last()?;
         let service = chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"))?;
-        let has_written = !task.text("Status.ContainerStatus.ContainerID").is_empty()
-            && match task.text("Status.State") {
-                "ready" | "preparing" | "accepted" => false,
-                // The log stream of a container that has not started yet would end immediately.
-                "starting" => !arguments.follow || !task.text("Status.GantryCondition").is_empty(),
-                _ => true,
-            };
-        // Compose preserves a container and its log across stops and restarts.
+        let has_written = match task.text("Status.State") {
+            "ready" | "preparing" | "accepted" => runs.len() > 1 && !arguments.follow,
+            // The log stream of a container that has not started yet would end immediately.
+            "starting" => !arguments.follow || !task.text("Status.GantryCondition").is_empty(),
+            _ => true,
+        };
+        // A replica that has moved to another node has left its log in another container.
         let is_same = task.at("Spec.ContainerSpec") == service.at("Spec.TaskTemplate.ContainerSpec");
         let is_meant = arguments.index.is_none_or(|index| index == task.int("Slot"));
         let key = project::key(service);
+        let run = |task: &&Value| (task.text("ID").to_owned(), task.text("Status.Timestamp").to_owned());
         (has_written && is_meant && (is_same || is_current(task, service))).then(|| Writer {
-            id: task.text("Status.ContainerStatus.ContainerID").to_owned(),
+            id: container_id(task).to_owned(),
             node: task.text("NodeID").to_owned(),
             name: format!("{key}-{}", task.int("Slot")),
             has_terminal: service.flag("Spec.TaskTemplate.ContainerSpec.TTY"),
+            runs: runs.iter().map(run).collect(),
             order: (key.to_owned(), task.int("Slot"), task.text("CreatedAt").to_owned()),
         })
     };
-    let mut writers: Vec<Writer> = tasks.list("").iter().filter_map(writer).collect();
+    let containers = tasks.chunk_by(|a, b| container_id(a) == container_id(b));
+    let mut writers: Vec<Writer> = containers.filter_map(writer).collect();
     writers.sort_by(|a, b| a.order.cmp(&b.order));
     Ok(writers)
 }
 
-async fn print(writer: &Writer, width: usize, arguments: &Arguments, nodes: &Nodes) -> Result<()> {
+fn container_id(task: &Value) -> &str {
+    task.text("Status.ContainerStatus.ContainerID")
+}
+
+/// Prints a container's log, or all of it after `resume_at`.
+async fn print(
+    writer: &Writer,
+    resume_at: Option<String>,
+    width: usize,
+    arguments: &Arguments,
+    nodes: &Nodes,
+) -> Result<()> {
     let moment = |text: &Option<String>| {
         text.as_deref().map(|text| units::parse_since(text, jiff::Timestamp::now())).transpose()
     };
     let query = Query::new()
         .set("stdout", 1)
         .set("stderr", 1)
-        .set("tail", &arguments.tail)
-        .option("since", moment(&arguments.since)?)
+        .set("tail", if resume_at.is_some() { "all" } else { &arguments.tail })
+        .option("since", moment(&resume_at.or_else(|| arguments.since.clone()))?)
         .option("until", moment(&arguments.until)?)
         .flag("timestamps", arguments.timestamps)
         .flag("follow", arguments.follow);

@@ -200,7 +200,10 @@ impl Containers {
     /// error.
     fn row(&self, service: &Value, project: &str, task: &Value, whole: bool) -> Row {
         let key = project::key(service);
-        let id = task.text("Status.ContainerStatus.ContainerID");
+        let id = match task.text("Status.ContainerStatus.ContainerID") {
+            "" if is_restarting(task) => task.text("GantryInheritedContainer.ContainerID"),
+            id => id,
+        };
         let (state, error) = (task.text("Status.State"), task.text("Status.Err"));
         let mut row: Row = match self.by_id.get(id) {
             Some(container) => {

@@ -68,7 +68,7 @@ pub async fn start(Start { wait_timeout, which, .. }: Start, files: Files, conte
     run(Action::Start, which, LifecycleRequest { timeout, ..Default::default() }, None, files, context).await
 }
 
-/// Replaces the services' containers one at a time, like a rolling update.
+/// Stops and starts the services' containers, one replica at a time.
 pub async fn restart(
     Restart { timeout, no_deps, which }: Restart,
     files: Files,

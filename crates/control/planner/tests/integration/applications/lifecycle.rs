@@ -1,7 +1,8 @@
 //! Tests for restarts, replacements, rollbacks and deployment waits under the Compose lifecycle.
 
 use super::{Cluster, Services, component};
-use crate::world::{World, replicated};
+use crate::volumes::bind;
+use crate::world::{World, node, replicated};
 use gantry_model::container::Mount;
 use gantry_model::id::ServiceId;
 use gantry_model::node::Availability;
@@ -11,8 +12,11 @@ use gantry_model::service::{
 };
 use gantry_model::task::{Task, TaskCondition, TaskState, TaskStatus};
 use gantry_planner::Change;
+use gantry_planner::application::data::Proposal;
 use gantry_planner::status::service_status;
-use gantry_resources::application::{Condition, Dependency, DeploymentState, Recreate};
+use gantry_resources::application::api::DeployRequest;
+use gantry_resources::application::{Condition, Dependency, DeploymentState, LABEL_STACK, Recreate};
+use gantry_resources::volume::Volume;
 use std::sync::Arc;
 
 /// Builds an application with the service `app`, as `gantry up` would.
@@ -312,4 +316,85 @@ fn a_stop_does_not_wait_for_a_node_that_is_down() {
             .deploy(changed(stateful("db:1"), |spec| spec.mode = ServiceMode::Replicated { replicas: 0 }));
         assert!(ended.reason().contains("node host1 is down"), "{ended:?}");
     }
+}
+
+/// Returns the node and container of each running task.
+fn containers(cluster: &Cluster, service: &ServiceId) -> Vec<String> {
+    let running = cluster.world.running(service);
+    let place = |task: &Arc<Task>| format!("{} {}", task.node_id, task.container_id().expect("a container"));
+    running.iter().map(place).collect()
+}
+
+#[test]
+fn restarts_keep_each_container_on_its_node_and_other_changes_replace_it() {
+    let services = |image, replicas, recreate| {
+        let mut services = changed(stateless(image, RestartCondition::Any), |spec| {
+            spec.mode = ServiceMode::Replicated { replicas };
+            spec.task_template.placement.max_replicas = 1;
+        });
+        services.values_mut().for_each(|service| service.recreate = recreate);
+        services
+    };
+    let (mut cluster, app) = deployed(4, services("web:1", 2, Recreate::IfNeeded));
+    let first = containers(&cluster, &app);
+    for _ in 0..2 {
+        let before = cluster.world.running(&app)[0].id.clone();
+        assert_eq!(cluster.deploy(services("web:1", 2, Recreate::Restart)).state, DeploymentState::Succeeded);
+        assert_ne!(cluster.world.running(&app)[0].id, before);
+        assert_eq!(containers(&cluster, &app), first);
+    }
+    cluster.deploy(services("web:1", 0, Recreate::IfNeeded));
+    assert!(containers(&cluster, &app).is_empty());
+    cluster.deploy(services("web:1", 2, Recreate::IfNeeded));
+    assert_eq!(containers(&cluster, &app), first);
+
+    let mut seen = first;
+    for (image, recreate) in [("web:1", Recreate::Always), ("web:2", Recreate::Restart)] {
+        cluster.deploy(services(image, 2, recreate));
+        let new = containers(&cluster, &app);
+        assert!(new.len() == 2 && new.iter().all(|it| !seen.contains(it)), "{new:?}");
+        seen.extend(new);
+    }
+}
+
+#[test]
+fn a_container_outlives_its_task_without_a_task_history() {
+    let (mut cluster, app) = deployed(2, stateless("web:1", RestartCondition::Any));
+    let mut record = cluster.world.state.cluster().expect("a cluster").as_ref().clone();
+    record.cluster.spec.orchestration.task_history_retention_limit = Some(0);
+    cluster.world.apply(&[Change::replace(gantry_planner::Object::Cluster(Box::new(record)))]);
+    let (first, old) = (containers(&cluster, &app), cluster.world.running(&app).remove(0));
+    let status = TaskStatus { state: TaskState::Failed, ..old.status.clone() };
+    cluster.world.apply(&[Change::Status { task: old.id.clone(), status }]);
+    cluster.world.until("the container runs again", |world| {
+        let is_taken = tasks(world, &app).iter().any(|it| it.id != old.id && it.container_id().is_some());
+        assert!(is_taken || world.state.task(&old.id).is_some(), "the node would remove the container");
+        !world.running(&app).is_empty()
+    });
+    assert_eq!(containers(&cluster, &app), first);
+    cluster.world.steps(3);
+    assert_eq!(tasks(&cluster.world, &app).len(), 1);
+}
+
+#[test]
+fn a_rename_is_noticed_as_a_second_writer_or_as_a_switch_to_other_data() {
+    let (mut cluster, app) = deployed(1, stateful("db:1"));
+    bind(&mut cluster.world, "data", &Volume { node_id: node(1), ..Volume::default() });
+    let old = cluster.world.service(&app).spec;
+    let check = |change: fn(&mut ServiceSpec), remove_first: Vec<String>| {
+        let mut spec = old.clone();
+        change(&mut spec);
+        let services = [("db".to_owned(), spec.into())].into();
+        let request = &DeployRequest { services, remove_first, ..DeployRequest::default() };
+        let application = &old.labels[LABEL_STACK];
+        let proposal = Proposal { state: &cluster.world.state, application, request, is_restore: false };
+        let switches = proposal.switches(|_| true).into_iter().map(|switch| switch.data);
+        (proposal.second_writer().map(|found| found.data), Vec::from_iter(switches))
+    };
+    assert_eq!(check(|spec| spec.name += "2", Vec::new()), (Some("data".into()), Vec::new()));
+    assert_eq!(check(|spec| spec.name += "2", vec![old.name.clone()]), (None, Vec::new()));
+    let rename_volume = |spec: &mut ServiceSpec| {
+        spec.task_template.container_spec.as_mut().expect("a container").mounts[0].source += "2";
+    };
+    assert_eq!(check(rename_volume, Vec::new()), (None, vec!["data".into()]));
 }

@@ -1,11 +1,12 @@
 //! Container lifecycle endpoints: start, stop, kill, pause, wait and remove.
 
+use super::applications;
 use crate::daemon::{Daemon, Shared};
 use axum::extract::Path;
 use bytes::Bytes;
 use futures_util::stream::once;
 use gantry_api::container::{WaitError, WaitResponse};
-use gantry_auth::PinnedId;
+use gantry_auth::{PinnedId, Principal};
 use gantry_engine::{ErrorKind, RemoveOptions, WaitCondition};
 use gantry_executor::{LABEL_SERVICE_NAME, LABEL_TASK_ID};
 use gantry_http_server::{ApiError, Reply, RequestContext, stream};
@@ -15,6 +16,7 @@ use jiff::Timestamp;
 
 pub(super) async fn start(
     daemon: Shared,
+    principal: Principal,
     PinnedId(id): PinnedId,
     call: RequestContext,
     headers: HeaderMap,
@@ -28,8 +30,10 @@ pub(super) async fn start(
     if call.query.text("checkpoint").is_some() {
         return Err(ApiError::not_implemented("checkpoints are not supported"));
     }
-    check_not_prepared(&daemon, &id)?;
-    daemon.engine.containers.start(&id).await?;
+    if !applications::start(&daemon, &principal, &id).await? {
+        check_not_prepared(&daemon, &id)?;
+        daemon.engine.containers.start(&id).await?;
+    }
     stream::empty(StatusCode::NO_CONTENT)
 }
 
@@ -53,9 +57,17 @@ pub(super) async fn stop(daemon: Shared, PinnedId(id): PinnedId, call: RequestCo
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn restart(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
-    check_not_prepared(&daemon, &id)?;
-    daemon.engine.containers.restart(&id, call.query.text("signal"), timeout(&call)?).await?;
+pub(super) async fn restart(
+    daemon: Shared,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
+) -> Reply {
+    let timeout = timeout(&call)?;
+    if !applications::start(&daemon, &principal, &id).await? {
+        check_not_prepared(&daemon, &id)?;
+        daemon.engine.containers.restart(&id, call.query.text("signal"), timeout).await?;
+    }
     stream::empty(StatusCode::NO_CONTENT)
 }
 

@@ -33,8 +33,8 @@ use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
-    Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, Recreate, Write, is_other_mode,
-    is_part_of, service_key, without_added_labels,
+    Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, Write, is_other_mode, is_part_of,
+    service_key, without_added_labels,
 };
 use gantry_resources::release::{MAX_BUILD_LOG_LEN, MAX_FILE_SIZE, MAX_SOURCE_LEN, Release, ReleaseFiles};
 use std::collections::{BTreeMap, BTreeSet};
@@ -585,7 +585,7 @@ impl<'a> Admission<'a> {
         let protected =
             old.filter(|old| !self.principal.is_unlimited() || self.lost_label(old, spec).is_some());
         let is_kept = |old: &&Service| {
-            wanted.recreate != Recreate::Always
+            !wanted.recreate.applies(false)
                 && current.as_deref() == Some(*old)
                 && is_up_to_date(&self.copy.state, &old.spec, spec)
         };

@@ -1,0 +1,97 @@
+//! Lets Docker clients start the stopped containers of an application.
+//!
+//! Only the managers can give such a container an address and access to its data again, so the request
+//! becomes `gantry compose start SERVICE`, whose task takes the container over.
+
+use crate::daemon::{Daemon, Shared};
+use crate::routes::services::operations;
+use gantry_api::error::ErrorKind;
+use gantry_api::filters::Filters;
+use gantry_auth::Principal;
+use gantry_endpoints::applications::StartApplication;
+use gantry_engine::ContainerView;
+use gantry_executor::LABEL_TASK_ID;
+use gantry_http_server::ApiError;
+use gantry_model::id::TaskId;
+use gantry_model::task::Task;
+use gantry_planner::{State, application, is_container_replaced};
+use gantry_resources::application::api::LifecycleRequest;
+use gantry_resources::application::{LABEL_HASH, LABEL_STACK, service_key};
+use std::time::Duration;
+
+/// How long a start may take, including the wait for other deployments of the application.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+fn task_id(view: &ContainerView) -> Option<TaskId> {
+    TaskId::parse(view.spec.program.labels.get(LABEL_TASK_ID)?).ok()
+}
+
+/// Returns the task of a container, if that task has the Compose lifecycle and has ended.
+fn ended_task<'s>(daemon: &Daemon, state: &'s State, view: &ContainerView) -> Option<&'s Task> {
+    let task = state.task(&task_id(view)?)?;
+    (task.spec.lifecycle.is_compose() && daemon.engine.containers.is_disabled(view.id.as_str()))
+        .then_some(task)
+}
+
+/// Returns whether a listing selects by one of the labels with which Docker Compose finds its containers.
+pub(super) fn is_from_compose(filters: &Filters) -> bool {
+    let labels = filters.to_lists().remove("label").unwrap_or_default();
+    labels.iter().any(|label| label.starts_with(LABEL_HASH) || label.starts_with("com.docker.compose.oneoff"))
+}
+
+/// Returns whether a container is kept only for its log. Docker Compose removes the containers that it has
+/// replaced, and would try to start any that it finds.
+pub(super) fn is_replaced(daemon: &Daemon, view: &ContainerView) -> bool {
+    let Some(state) = daemon.cluster.known_state() else { return false };
+    ended_task(daemon, &state, view).is_some_and(|task| is_container_replaced(&state, task))
+}
+
+/// Starts the service of a container whose task has ended, and waits until the container has started.
+/// Returns `false` if the container is of another kind, or the service has not taken it over.
+pub(super) async fn start(daemon: &Shared, principal: &Principal, id: &str) -> Result<bool, ApiError> {
+    let view = daemon.engine.containers.get(id)?;
+    let Some(state) = daemon.cluster.known_state() else { return Ok(false) };
+    let task = ended_task(daemon, &state, &view).filter(|task| !is_container_replaced(&state, task));
+    let Some(service) = task.and_then(|task| state.service(&task.service_id)) else { return Ok(false) };
+    let Some(name) = service.spec.labels.get(LABEL_STACK) else { return Ok(false) };
+    let services = vec![service_key(&service.spec).to_owned()];
+    let started = async {
+        let mut generation = None;
+        loop {
+            let now = daemon.engine.containers.get(id)?;
+            let is_taken = task_id(&now) != task_id(&view);
+            if is_taken && now.state.started_at.is_some() {
+                return Ok(true);
+            }
+            if is_taken && !now.state.error.is_empty() {
+                let problem = format!("failed to start container {}: {}", now.name, now.state.error);
+                return Err(ApiError::conflict(problem));
+            }
+            let Some(state) = daemon.cluster.known_state() else { return Ok(false) };
+            let status = application::status(&state, name);
+            match generation {
+                _ if status.running().is_some() => {}
+                Some(own) if status.generation() >= own => return Ok(false),
+                None if !is_taken => {
+                    let body = LifecycleRequest { services: services.clone(), ..Default::default() };
+                    let request = StartApplication { name: name.clone(), body };
+                    match operations::start(daemon.clone(), principal.clone(), request).await {
+                        Ok(submitted) => generation = Some(submitted.generation),
+                        // Docker Compose starts several containers at once.
+                        Err(error) if error.kind == Some(ErrorKind::DeploymentConflict) => {}
+                        Err(error) => return Err(error),
+                    }
+                }
+                _ => {}
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(START_TIMEOUT, started).await.unwrap_or_else(|_| {
+        Err(ApiError::conflict(format!(
+            "container {} has not started in time. To see why, run `gantry service ps {}`",
+            view.name, service.spec.name
+        )))
+    })
+}
