@@ -36,6 +36,7 @@ pub mod object_store;
 mod packet_loss;
 pub mod players;
 pub mod plugin;
+mod power;
 pub mod private_registry;
 pub mod random;
 pub mod recorder;

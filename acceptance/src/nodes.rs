@@ -114,7 +114,8 @@ impl Nodes {
         self.playground.borrow()
     }
 
-    fn node(&self, number: usize) -> Node {
+    /// Returns the addresses and paths of node `number`.
+    pub fn node(&self, number: usize) -> Node {
         self.playground.borrow().node(number).unwrap_or_else(|e| panic!("{e}")).clone()
     }
 

@@ -1,5 +1,6 @@
-//! Kills the daemon at random points under concurrent load. After each restart, all acknowledged changes must
-//! persist, and the disk and kernel must hold exactly the objects that the daemon lists.
+//! Kills the daemon or cuts the power at random points under concurrent load. After each restart, all
+//! acknowledged changes must persist, and the disk and kernel must hold exactly the objects that the daemon
+//! lists.
 //!
 //! `GANTRY_SEED` selects a different request sequence.
 
@@ -17,28 +18,45 @@ use std::time::Duration;
 const CLIENTS: u64 = 4;
 
 const CASES: &[Case<Nodes>] = &[
-    case("30 kills lose nothing acknowledged and bring back nothing removed", |nodes| kill(nodes, 30)),
-    full("300 kills lose nothing acknowledged and bring back nothing removed", |nodes| kill(nodes, 300)),
+    case("30 kills lose nothing acknowledged and bring back nothing removed", |nodes| {
+        crash(nodes, Fault::Kill, 30)
+    }),
+    full("300 kills lose nothing acknowledged and bring back nothing removed", |nodes| {
+        crash(nodes, Fault::Kill, 300)
+    }),
 ];
+
+const POWER_CASES: &[Case<Nodes>] = &[
+    case("a volume keeps the files from its image through a power cut", populated_volume),
+    case("10 power cuts lose nothing acknowledged and leave nothing incomplete", |nodes| {
+        crash(nodes, Fault::PowerCut, 10)
+    }),
+    full("100 power cuts lose nothing acknowledged and leave nothing incomplete", |nodes| {
+        crash(nodes, Fault::PowerCut, 100)
+    }),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Kill,
+    PowerCut,
+}
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
-    let node = || {
-        let nodes = Nodes::up(1);
-        nodes.import_sample(1);
-        nodes
-    };
-    suite.add("crash_recovery", node, &[CASES]);
+    suite.add("crash_recovery", || Nodes::up(1), &[CASES]);
+    suite.add("crash_recovery", || Nodes::up(1).on_disks(), &[POWER_CASES]);
 }
 
-fn kill(nodes: &Nodes, kills: u64) {
+fn crash(nodes: &Nodes, fault: Fault, kills: u64) {
     let seed =
         std::env::var("GANTRY_SEED").map_or(kills, |seed| seed.parse().expect("GANTRY_SEED is a number"));
-    println!("  {kills} kills, seed {seed}");
+    println!("  seed {seed}");
+    nodes.import_sample(1);
+    nodes.docker(1).ok(&format!("run --rm {IMAGE} true"));
     let mut random = Random::new(seed);
-    let socket = nodes.docker(1).socket().to_owned();
     let mut clients: Vec<Client> =
-        (0..CLIENTS).map(|n| Client::new(n, &socket, Random::new(seed ^ (n + 1) << 32))).collect();
+        (0..CLIENTS).map(|n| Client::new(n, nodes, Random::new(seed ^ (n + 1) << 32))).collect();
     let mut acts = 0;
     for round in 1..=kills {
         // This delay randomizes the crash point; it is not synchronization.
@@ -50,11 +68,17 @@ fn kill(nodes: &Nodes, kills: u64) {
             std::thread::sleep(life);
             nodes.kill_daemon(1);
         });
-        // Sometimes the daemon is killed again while it recovers.
-        if random.below(4) == 0 {
-            nodes.start_daemon_killed_after(1, Duration::from_millis(random.below(150)));
+        if fault == Fault::PowerCut {
+            nodes.cut_power(&[1]);
+            clients.iter_mut().for_each(Client::lose_power);
+            nodes.boot(1);
+        } else {
+            // Sometimes the daemon is killed again while it recovers.
+            if random.below(4) == 0 {
+                nodes.start_daemon_killed_after(1, Duration::from_millis(random.below(150)));
+            }
+            nodes.start_daemon(1);
         }
-        nodes.start_daemon(1);
         let warnings: Vec<String> = clients.iter_mut().flat_map(Client::compare).collect();
         assert!(warnings.is_empty(), "round {round}, seed {seed}:\n{}", warnings.join("\n"));
         wait::until(
@@ -67,6 +91,14 @@ fn kill(nodes: &Nodes, kills: u64) {
     println!("  {acts} acknowledged acts");
     assert!(acts > kills * 5, "the clients did some work: {acts} acts");
     leave_nothing(nodes);
+}
+
+fn populated_volume(nodes: &Nodes) {
+    nodes.import_sample(1);
+    nodes.docker(1).ok(&format!("create -v tools:/bin {IMAGE}"));
+    nodes.cut_power(&[1]);
+    nodes.boot(1);
+    nodes.docker(1).ok(&format!("run --rm -v tools:/copy {IMAGE} busybox cmp /bin/busybox /copy/busybox"));
 }
 
 /// Removes everything that a user can remove, and checks that nothing is left.

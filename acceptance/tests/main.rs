@@ -10,6 +10,7 @@ mod cluster_faults;
 mod crash_recovery;
 mod dashboard;
 mod docker_migration;
+mod durability;
 mod engines;
 mod everyday;
 mod fleet;
@@ -54,6 +55,7 @@ fn main() -> std::process::ExitCode {
     gc::register(&mut suite);
     volumes::register(&mut suite);
     volume_moves::register(&mut suite);
+    durability::register(&mut suite);
     engines::register(&mut suite);
     everyday::register(&mut suite);
     http_ingress::register(&mut suite);

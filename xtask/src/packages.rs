@@ -74,7 +74,11 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "systemd", shown_by: &["/usr/bin/systemd-analyze"] },
     Package { name: "postgresql", shown_by: &["/usr/lib/postgresql/15/bin/postgres"] },
     Package { name: "rsyslog-gnutls", shown_by: &["/usr/share/doc/rsyslog-gnutls"] },
+    Package { name: "e2fsprogs", shown_by: &["/usr/sbin/mkfs.ext4"] },
 ];
+
+/// Packages needed by `cargo xtask mutants`.
+pub const FOR_MUTANTS: &[Package] = &[Package { name: "eatmydata", shown_by: &["/usr/bin/eatmydata"] }];
 
 /// Packages needed by the cluster store tests and benchmark.
 pub const ETCD: &[Package] = &[

@@ -2,11 +2,16 @@
 
 use acceptance::http::{Response, try_request};
 use acceptance::image;
-use acceptance::nodes::IMAGE;
+use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::random::Random;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+
+/// The size of the file `/content` in images. It is large enough for a crash to interrupt the copy.
+const CONTENT_BYTES: usize = 200_000;
+/// The comment of images from `docker commit`, which lack that file.
+const COMMITTED: &str = "committed";
 
 /// Whether the client expects an object to exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +42,10 @@ struct Container {
 pub struct Client {
     number: u64,
     socket: PathBuf,
+    /// The directory under which the host sees the node's mounts.
+    root: String,
+    /// The repository of this client's image in the node's registry.
+    pushed: String,
     random: Random,
     containers: BTreeMap<String, Container>,
     volumes: BTreeMap<String, Volume>,
@@ -52,10 +61,40 @@ struct DaemonKilled;
 type OperationResult<T = ()> = Result<T, DaemonKilled>;
 
 impl Client {
-    pub fn new(number: u64, socket: &Path, random: Random) -> Self {
-        let (containers, volumes, networks, images) = Default::default();
-        let (socket, violations) = (socket.to_owned(), Vec::new());
-        Self { number, socket, random, containers, volumes, networks, images, count: 0, violations }
+    pub fn new(number: u64, nodes: &Nodes, mut random: Random) -> Self {
+        let (containers, volumes, networks, images, violations) = Default::default();
+        let (docker, pushed) = (nodes.docker(1), format!("{}/p{number}", nodes.registry()));
+        let rootfs = archive(&[("content", &content(&mut random))]);
+        assert_eq!(docker.with_input(&format!("import - {pushed}:1"), &rootfs).code, 0);
+        docker.ok(&format!("push {pushed}:1"));
+        docker.ok(&format!("rmi {pushed}:1"));
+        let (socket, root) = (docker.socket().to_owned(), nodes.root(1).display().to_string());
+        Self {
+            number,
+            socket,
+            root,
+            pushed,
+            random,
+            containers,
+            volumes,
+            networks,
+            images,
+            count: 0,
+            violations,
+        }
+    }
+
+    /// Forgets what a power cut may undo: processes, files that nobody has synced, and images that no container
+    /// has used.
+    pub fn lose_power(&mut self) {
+        for container in self.containers.values_mut() {
+            container.running = None;
+            if container.auto_remove && container.fact == Presence::There {
+                container.fact = Presence::Unsure;
+            }
+        }
+        self.volumes.values_mut().for_each(|volume| volume.token = None);
+        self.images.values_mut().filter(|it| **it == Presence::There).for_each(|it| *it = Presence::Unsure);
     }
 
     /// Sends requests until the daemon is killed.
@@ -198,12 +237,12 @@ impl Client {
         }
     }
 
-    /// Copies a file into the container's volume with `docker cp`. An acknowledged copy must be durable.
+    /// Copies a file into the container's volume with `docker cp`. An acknowledged copy must outlive the daemon.
     fn copy_into(&mut self, name: &str, volume: &str) -> OperationResult {
         let token = self.random.below(u64::MAX).to_string();
         let known = self.volumes.entry(volume.to_owned()).or_default();
         known.token = None;
-        let archive = archive("token", token.as_bytes());
+        let archive = archive(&[("token", token.as_bytes())]);
         let path = format!("/containers/{name}/archive?path=/data");
         let done = self.ask("PUT", &path, "application/x-tar", &archive)?;
         if done.status == 200
@@ -225,7 +264,10 @@ impl Client {
     fn commit(&mut self, name: &str) -> OperationResult {
         let image = self.name("i", 3);
         self.images.insert(image.clone(), Presence::Unsure);
-        let done = self.post(&format!("/commit?container={name}&repo={image}&tag=1&pause=0"), &json!({}))?;
+        let done = self.post(
+            &format!("/commit?container={name}&repo={image}&tag=1&pause=0&comment={COMMITTED}"),
+            &json!({}),
+        )?;
         self.made_image(&image, done.status == 201);
         Ok(())
     }
@@ -274,27 +316,26 @@ impl Client {
     }
 
     fn image(&mut self) -> OperationResult {
-        let name = self.name("i", 3);
+        let name = if self.random.below(4) == 0 { self.pushed.clone() } else { self.name("i", 3) };
         let before = self.images.insert(name.clone(), Presence::Unsure);
         if before == Some(Presence::There) {
             let gone = self.ask("DELETE", &format!("/images/{name}:1?force=1"), "", b"")?;
             self.images.insert(name, if gone.status == 200 { Presence::Gone } else { Presence::Unsure });
             return Ok(());
         }
-        // Large enough for the daemon to be killed during the copy.
-        let content: Vec<u8> = (0..200_000).map(|_| self.random.below(256).to_le_bytes()[0]).collect();
-        let rootfs = archive("content", &content);
-        let done = if self.random.below(2) == 0 {
-            self.ask(
-                "POST",
-                &format!("/images/create?fromSrc=-&repo={name}&tag=1"),
-                "application/x-tar",
-                &rootfs,
-            )?
-        } else {
-            let image = image::archive_of(&rootfs, &format!("{name}:1"));
-            self.ask("POST", "/images/load", "application/x-tar", &image)?
+        let content = content(&mut self.random);
+        let rootfs = archive(&[("content", &content)]);
+        let (path, body) = match self.random.below(3) {
+            _ if name == self.pushed => (format!("/images/create?fromImage={name}&tag=1"), Vec::new()),
+            0 => (format!("/images/create?fromSrc=-&repo={name}&tag=1"), rootfs),
+            1 => ("/images/load".to_owned(), image::archive_of(&rootfs, &format!("{name}:1"))),
+            _ => {
+                let dockerfile = format!("FROM {IMAGE}\nCOPY content /\n");
+                let context = archive(&[("Dockerfile", dockerfile.as_bytes()), ("content", &content)]);
+                (format!("/build?t={name}:1"), context)
+            }
         };
+        let done = self.ask("POST", &path, "application/x-tar", &body)?;
         self.made_image(&name, done.status == 200 && !done.body.contains("\"error\""));
         Ok(())
     }
@@ -364,12 +405,22 @@ impl Client {
         }
         for (name, known) in &mut self.volumes {
             let Some(found) = volumes.get(name) else { continue };
-            let file = Path::new(found["Mountpoint"].as_str().unwrap_or_default()).join("token");
+            let file = format!("{}{}/token", self.root, found["Mountpoint"].as_str().unwrap_or_default());
             let token = std::fs::read_to_string(&file).ok();
             if known.token.as_ref().is_some_and(|told| *told != token) {
                 wrong.push(format!("volume {name} has {token:?} and should have {:?}", known.token));
             }
             known.token = Some(token);
+        }
+        for name in self.images.keys().filter(|name| images.contains_key(*name)) {
+            let image = get(&format!("/images/{name}:1/json"));
+            let layers = image["GraphDriver"]["Data"]["LowerDir"].as_str().expect("the layers");
+            let read = |layer| std::fs::read(format!("{}{layer}/content", self.root)).ok();
+            let is_committed = image["Comment"] == COMMITTED;
+            let content = layers.split(':').find_map(read).unwrap_or_default();
+            if !is_committed && (content.len() != CONTENT_BYTES || content.contains(&0)) {
+                wrong.push(format!("image {name} is listed, but its file is incomplete"));
+            }
         }
         wrong
     }
@@ -380,14 +431,19 @@ fn by_name(list: &Value, name: impl Fn(&Value) -> Option<&str>) -> BTreeMap<Stri
     all.filter_map(|object| Some((name(object)?.to_owned(), object.clone()))).collect()
 }
 
-/// Builds a tar archive containing one file.
-fn archive(name: &str, content: &[u8]) -> Vec<u8> {
+/// Returns random bytes. None is zero, which is what a file that was not synced may read as.
+fn content(random: &mut Random) -> Vec<u8> {
+    (0..CONTENT_BYTES).map(|_| random.below(255).to_le_bytes()[0] + 1).collect()
+}
+
+/// Builds a tar archive from the names and contents of files.
+fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
-    let mut header = tar::Header::new_gnu();
-    header.set_mode(0o644);
-    header.set_size(content.len() as u64);
-    archive
-        .append_data(&mut header, name, content)
-        .and_then(|()| archive.into_inner())
-        .unwrap_or_else(|e| panic!("write an archive: {e}"))
+    for (name, content) in files {
+        let mut header = tar::Header::new_gnu();
+        header.set_mode(0o644);
+        header.set_size(content.len() as u64);
+        archive.append_data(&mut header, name, *content).expect("write to memory");
+    }
+    archive.into_inner().expect("write to memory")
 }

@@ -10,13 +10,9 @@ use std::path::{Path, PathBuf};
 
 type Names = BTreeSet<String>;
 
-/// Returns the daemon's data directory.
+/// Returns the path at which the host sees the daemon's data directory.
 pub fn data(nodes: &Nodes) -> PathBuf {
-    node(nodes).data
-}
-
-fn node(nodes: &Nodes) -> gantry_cli::playground::Node {
-    nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).clone()
+    format!("{}{}", nodes.root(1).display(), nodes.node(1).data.display()).into()
 }
 
 /// Lists a directory. A missing directory is treated as empty.
@@ -28,8 +24,8 @@ pub fn names(dir: &Path) -> Names {
 /// Compares the daemon's state with the disk and kernel, and reports the first mismatch.
 pub fn compare(nodes: &Nodes) -> Result<(), String> {
     let known = ListedObjects::ask(nodes);
-    let node = node(nodes);
-    let (data, run) = (&node.data, &node.run);
+    let node = nodes.node(1);
+    let (data, run) = (&data(nodes), &node.run);
     let short = |all: &Names| all.iter().map(|id| id[..32].to_owned()).collect::<Names>();
     same("folders of containers", names(&data.join("containers")), &known.containers)?;
     same("root file systems", names(&data.join("images/containers")), &known.containers)?;
@@ -149,6 +145,7 @@ fn mounts(nodes: &Nodes, node: &gantry_cli::playground::Node) -> Names {
     let text = std::fs::read_to_string(format!("/proc/{pid}/mountinfo")).unwrap_or_default();
     let places = text.lines().filter_map(|line| line.split(' ').nth(4)).map(Path::new);
     let ours = places.filter(|place| place.starts_with(&node.data) || place.starts_with(&node.run));
+    let ours = ours.filter(|place| *place != node.data);
     ours.map(|place| place.file_name().unwrap_or_default().to_string_lossy().into_owned()).collect()
 }
 

@@ -284,11 +284,9 @@ fn faults(fixture: &Fixture, addon: &Addon) {
     target();
     writer.check("after a replacement", true);
 
-    // Shutting a file system down without flushing its log discards all writes that were not synced.
     let volumes: Vec<_> = db.list().expect("the members").iter().map(volume).collect();
     for (node, path, _) in &volumes {
-        let call = format!("fcntl.ioctl(os.open('{path}', 0), 0x8004587d, struct.pack('I', 2))");
-        nodes.sh(*node, &format!("python3 -c \"import fcntl, os, struct; {call}\""));
+        nodes.shut_down_file_system(*node, path);
     }
     (1..=4).for_each(|number| nodes.playground().kill_node(number).expect("kill the node"));
     for (node, path, _) in &volumes {
