@@ -51,7 +51,7 @@ const USAGE: &str = "cargo xtask COMMAND
                    default 10000), docker (or its parts docker-pulls, docker-logs, docker-idle), syslog, s3 (or s3-pulls, s3-pushes);
                    only if named: rollout (or its part rollout-time, --count N files in the image),
                    thousand-services (with 5000 tasks), previous-build (compares with the binary at GANTRY_BEFORE)
-  mutants          Check that the model-based volume test fails when any safety guard is disabled
+  mutants          Check that the tests fail without each guard against data loss, or only those that are named
   fuzz [TARGET…]   Fuzz the parsers of untrusted input, --seconds N for each target (default 60)";
 
 fn main() -> ExitCode {
@@ -72,7 +72,7 @@ fn main() -> ExitCode {
         "demo" => demo(rest),
         "bench" => bench(rest),
         "fuzz" => fuzz::fuzz(rest),
-        "mutants" => mutants::run_all(),
+        "mutants" => mutants::run_all(rest),
         "vm" => vm::run_all(rest),
         "help" | "--help" | "-h" => {
             println!("{USAGE}");

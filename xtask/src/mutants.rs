@@ -1,15 +1,20 @@
-//! `cargo xtask mutants`: verifies that the model-based volume test fails when any one safety guard is
-//! disabled.
+//! `cargo xtask mutants`: verifies that the tests fail when any one guard against data loss is disabled.
 //!
 //! A copy of the workspace is compiled once, with a switch inserted at the start of each guard. An
-//! environment variable then disables one guard per run. Production code has no such switches.
+//! environment variable then disables one guard per run. Production code has no such switches. The guard
+//! `fsync` is disabled in the regular build, with eatmydata(1).
 
-use crate::{Outcome, build, cargo, create_directory, printed, root, run};
+use crate::{Outcome, build, cargo, create_directory, packages, printed, root, run};
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 
 const SWITCH: &str = "GANTRY_MUTANT";
 const SEQUENCES: &str = "10000";
-const TEST: &str = "volumes::model::";
+const MODEL_TEST: &str = "volumes::model::";
+const FSYNC: &str = "fsync";
+/// The tests that must fail without `fsync`: one for the cluster's store, and one for the engine's.
+const POWER_CUT_TESTS: [&str; 2] = ["a power cut of all managers", "10 power cuts"];
 
 /// A function that protects data.
 struct Guard {
@@ -18,10 +23,12 @@ struct Guard {
     function: &'static str,
     /// The expression that the function returns when disabled.
     result: &'static str,
+    /// Selects the planner's tests that must fail.
+    test: &'static str,
 }
 
 const fn guard(file: &'static str, function: &'static str, result: &'static str) -> Guard {
-    Guard { file, function, result }
+    Guard { file, function, result, test: MODEL_TEST }
 }
 
 const GUARDS: &[Guard] = &[
@@ -47,12 +54,24 @@ const GUARDS: &[Guard] = &[
     // Compose's lifecycle.
     guard("control/planner/src/orchestrator/update.rs", "rollback_hazard", "None"),
     guard("base/model/src/task.rs", "is_stopped_by_user", "false"),
+    guard("control/planner/src/orchestrator/container.rs", "last_user", "None").by("restarts_keep_each"),
+    // Accidents of users, which the model does not have.
+    guard("control/planner/src/application/data.rs", "second_writer", "None").by("a_rename_is_noticed"),
+    guard("control/planner/src/application/data.rs", "switches", "Vec::new()").by("a_rename_is_noticed"),
+    guard("control/planner/src/volume.rs", "elsewhere", "BTreeMap::new()").by("other_nodes_learn_where"),
+    guard("control/planner/src/volume/local_path.rs", "records", "Vec::new()").by("only_a_local_directory"),
+    guard("control/planner/src/orchestrator/slot.rs", "first_start", "None").by("only_the_first_start"),
+    guard("control/planner/src/volume.rs", "unconfirmed_writer", "None").by("is_reported_until_its_node"),
 ];
 
 impl Guard {
+    const fn by(self, test: &'static str) -> Self {
+        Self { test, ..self }
+    }
+
     /// Inserts the switch that disables this guard into `source`.
     fn instrument(&self, source: &str) -> Result<String, String> {
-        let Self { file, function, result } = self;
+        let Self { file, function, result, .. } = self;
         let name = format!("fn {function}");
         let mut ends = source
             .match_indices(&name)
@@ -72,43 +91,65 @@ impl Guard {
     }
 }
 
-/// Checks that the test passes with all guards enabled and fails with any one disabled.
-pub fn run_all() -> Outcome {
-    let directory = build::target().join("mutants");
-    copy_workspace(&directory)?;
-    let test = || {
-        let mut command = cargo();
-        command.current_dir(&directory).env("CARGO_TARGET_DIR", directory.join("target"));
-        // Use many sequences: some guards rarely matter, and the test stops at its first failure anyway.
-        command.env(
-            "GANTRY_SEQUENCES",
-            std::env::var_os("GANTRY_SEQUENCES").unwrap_or_else(|| SEQUENCES.into()),
-        );
-        command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "1");
-        command.args(["test", "--quiet", "--package", "gantry-planner", "--test", "integration", TEST]);
-        command
-    };
-    run(test().env_remove(SWITCH))?;
+/// Checks that the tests pass with all guards enabled and fail with any one disabled. If there are `names`,
+/// checks only those guards.
+pub fn run_all(names: &[String]) -> Outcome {
+    let is_known = |name: &&String| *name == FSYNC || GUARDS.iter().any(|guard| guard.function == *name);
+    if let Some(name) = names.iter().find(|name| !is_known(name)) {
+        return Err(format!("{name} is not a guard; see GUARDS in xtask/src/mutants.rs"));
+    }
+    let is_chosen = |name: &str| names.is_empty() || names.iter().any(|chosen| chosen == name);
     let mut missed = Vec::new();
-    for Guard { function, .. } in GUARDS {
-        let output =
-            test().env(SWITCH, function).output().map_err(|e| format!("failed to start cargo: {e}"))?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        match text.lines().skip_while(|line| !line.contains("panicked at")).nth(1) {
-            Some(failure) => println!("without {function}: {failure}"),
-            None => missed.push(*function),
+    let guards: Vec<&Guard> = GUARDS.iter().filter(|guard| is_chosen(guard.function)).collect();
+    if !guards.is_empty() {
+        let directory = build::target().join("mutants");
+        copy_workspace(&directory)?;
+        let tests: BTreeSet<&str> = guards.iter().map(|guard| guard.test).collect();
+        run(planner_tests(&directory).args(tests).env_remove(SWITCH))?;
+        for Guard { function, test, .. } in guards {
+            if !fails(function, planner_tests(&directory).arg(test).env(SWITCH, function))? {
+                missed.push(*function);
+            }
+        }
+    }
+    if is_chosen(FSYNC) {
+        packages::install(packages::FOR_MUTANTS)?;
+        run(cargo().args(["xtask", "test"]).args(POWER_CUT_TESTS))?;
+        for test in POWER_CUT_TESTS {
+            let mut command = Command::new("eatmydata");
+            if !fails(FSYNC, command.args(["cargo", "xtask", "test", test]).current_dir(root()))? {
+                missed.push(FSYNC);
+            }
         }
     }
     if missed.is_empty() {
         Ok(())
     } else {
-        Err(format!("the test still passes with these guards disabled: {}", missed.join(", ")))
+        Err(format!("the tests still pass with these guards disabled: {}", missed.join(", ")))
     }
+}
+
+fn planner_tests(directory: &Path) -> Command {
+    let mut command = cargo();
+    command.current_dir(directory).env("CARGO_TARGET_DIR", directory.join("target"));
+    // Use many sequences: some guards rarely matter, and the test stops at its first failure anyway.
+    command.env("GANTRY_SEQUENCES", std::env::var_os("GANTRY_SEQUENCES").unwrap_or_else(|| SEQUENCES.into()));
+    command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "1");
+    command.args(["test", "--quiet", "--package", "gantry-planner", "--test", "integration", "--"]);
+    command
+}
+
+/// Runs tests, and prints their first failure. Returns whether there is one.
+fn fails(guard: &str, tests: &mut Command) -> Result<bool, String> {
+    let output = tests.output().map_err(|e| format!("failed to start the tests: {e}"))?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let failure = text.lines().skip_while(|line| !line.contains("panicked at")).nth(1);
+    Ok(failure.inspect(|failure| println!("without {guard}: {}", failure.trim())).is_some())
 }
 
 /// Copies the files that git does not ignore, and instruments the guards.
 fn copy_workspace(directory: &Path) -> Outcome {
-    let mut list = std::process::Command::new("git");
+    let mut list = Command::new("git");
     list.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root());
     for name in printed(&mut list)?.split('\0').filter(|name| root().join(name).is_file()) {
         let mut content =
