@@ -267,6 +267,8 @@ impl<'a> Admission<'a> {
         if self.source != Source::Services {
             self.preflight().await?;
         }
+        // This comes last, because its errors name flags that would not help with the others.
+        self.check_data(self.proposal(&request))?;
         if self.is_dry_run {
             return Ok(self.response);
         }
@@ -360,8 +362,7 @@ impl<'a> Admission<'a> {
         let existing =
             |names: &[String]| names.iter().filter_map(|name| self.existing(name)).collect::<Vec<_>>();
         let (mut first, mut last) = (existing(&request.remove_first), existing(&request.remove_last));
-        let is_restore = self.source.release().is_some();
-        let proposal = Proposal { state: self.before, application: self.name, request, is_restore };
+        let proposal = self.proposal(request);
         // A service that was renamed must stop writing before it starts under its new name.
         first.extend(last.extract_if(.., |old| proposal.takes_over_from(old)));
         self.response.removed =
@@ -412,8 +413,15 @@ impl<'a> Admission<'a> {
             self.response.warnings.extend(new.iter().map(warning));
             self.spec.faults = Some(request.faults.clone());
         }
-        self.check_pins(request)?;
-        self.check_data(proposal)
+        self.check_pins(request)
+    }
+
+    fn proposal<'r>(&self, request: &'r DeployRequest) -> Proposal<'r>
+    where
+        'a: 'r,
+    {
+        let is_restore = self.source.release().is_some();
+        Proposal { state: self.before, application: self.name, request, is_restore }
     }
 
     /// Refuses a second writer, and a switch to other data that the user has not asked for.
