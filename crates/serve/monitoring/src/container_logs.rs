@@ -19,26 +19,26 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Follows and exports the logs of all running containers until `stop` is canceled.
 pub async fn follow_all(monitor: Arc<Monitor>, stop: CancellationToken) {
     let first = Timestamp::now();
-    let mut since = first;
-    let mut followed: HashMap<String, JoinHandle<()>> = HashMap::new();
-    let mut known: HashSet<String> = HashSet::new();
+    let mut followed: HashMap<String, JoinHandle<Timestamp>> = HashMap::new();
+    // Where to continue if a container runs again.
+    let mut known: HashMap<String, Timestamp> = HashMap::new();
     loop {
-        let now = Timestamp::now();
-        followed.retain(|_, task| !task.is_finished());
+        for (id, task) in Vec::from_iter(followed.extract_if(|_, task| task.is_finished())) {
+            known.insert(id, task.await.unwrap_or_else(|_| Timestamp::now()));
+        }
         let all = monitor.engine.containers.list();
         let here: HashSet<&str> = all.iter().map(|view| view.id.as_str()).collect();
-        known.retain(|id| here.contains(id.as_str()));
+        known.retain(|id, _| here.contains(id.as_str()));
         for view in &all {
             let id = view.id.to_string();
             if view.state.status == ContainerStatus::Running && !followed.contains_key(&id) {
                 // The previous daemon exported everything before this one started. Read a new container from
                 // its creation, because its first output may predate its recorded start time.
-                let begun = if known.insert(id.clone()) { view.created.max(first) } else { since };
+                let begun = known.remove(&id).unwrap_or_else(|| view.created.max(first));
                 let (monitor, attributes) = (Arc::clone(&monitor), attributes(&monitor, view));
                 followed.insert(id.clone(), gantry_task::spawn(follow(monitor, id, begun, attributes)));
             }
         }
-        since = since.max(now - POLL_INTERVAL);
         if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
             return followed.into_values().for_each(|task| task.abort());
         }
@@ -61,16 +61,17 @@ fn attributes(monitor: &Monitor, view: &ContainerView) -> Arc<[(&'static str, St
     all.into()
 }
 
+/// Exports a log until its container exits. Returns the time just after the last line.
 async fn follow(
     monitor: Arc<Monitor>,
     id: String,
-    since: Timestamp,
+    mut since: Timestamp,
     attributes: Arc<[(&'static str, String)]>,
-) {
+) -> Timestamp {
     let options =
         LogOptions { stdout: true, stderr: true, since: Some(since), follow: true, ..LogOptions::default() };
     // The container may have been removed, or may not have a readable log.
-    let Ok(mut lines) = monitor.engine.processes.logs(&id, options).await else { return };
+    let Ok(mut lines) = monitor.engine.processes.logs(&id, options).await else { return since };
     while let Some(Ok(line)) = lines.next().await {
         let text = String::from_utf8_lossy(&line.bytes).trim_end_matches('\n').to_owned();
         let stream = if line.stream == StdStream::Stderr { "stderr" } else { "stdout" };
@@ -85,7 +86,9 @@ async fn follow(
         };
         // Backpressure is safe here, because the log is stored on disk.
         if !gantry_telemetry::log(log).await {
-            return;
+            break;
         }
+        since = line.time + Duration::from_nanos(1);
     }
+    since
 }
