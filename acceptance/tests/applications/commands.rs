@@ -170,16 +170,13 @@ fn impatience(bench: &Fixture) {
         bench.done(words);
         assert!(begun.elapsed() < Duration::from_secs(30), "{words:?} took {:?}", begun.elapsed());
     };
-    let id = |name: &str| bench.docker_of(name).inspect(name)["Id"].take();
+    let started = || bench.docker_of("app-other-1").inspect("app-other-1")["State"]["StartedAt"].take();
     bench.up(text);
-    let other = id("app-other-1");
+    let other = started();
     quickly(&["restart", "-t", "0", "--no-deps", "deaf"]);
-    assert_eq!(id("app-other-1"), other);
+    assert_eq!(started(), other);
     quickly(&["restart", "-t", "0", "deaf"]);
-    // The old container may still be stopping on another node.
-    wait::until("it starts again with the one that it needs", WAIT_TIMEOUT, || {
-        wait::that(id("app-other-1") != other, "it is the same")
-    });
+    assert_ne!(started(), other, "it starts again with the one that it needs");
     bench.write("compose.yaml", &text.replace("sleep 1;", "sleep 2;"));
     quickly(&["up", "-t", "0"]);
     quickly(&["stop", "-t", "0"]);

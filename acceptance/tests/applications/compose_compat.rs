@@ -288,8 +288,7 @@ fn own_name(bench: &Fixture) {
 }
 
 fn ended(bench: &Fixture) {
-    let text =
-        "services: {db: {image: sample:1, command: [sh, -c, 'while [ ! -e /end ]; do sleep 0.1; done']}}";
+    let text = "services: {db: {image: sample:1, command: [sh, -c, 'until rm /end; do sleep 0.1; done']}}";
     bench.up(text);
     // The container may exit before the exec returns.
     bench.compose(&["exec", "-T", "db", "touch", "/end"]);

@@ -310,7 +310,7 @@ fn coming(bench: &Fixture) {
 
 fn restarts(bench: &Fixture) {
     let service = |name: &str, restart: &str, code: u8| {
-        let program = format!("until test -e /end; do sleep 0.05; done; exit {code}");
+        let program = format!("until rm /end; do sleep 0.05; done; exit {code}");
         format!("  {name}: {{image: sample:1, command: [sh, -c, '{program}'], restart: '{restart}'}}\n")
     };
     let all = [

@@ -338,7 +338,8 @@ fn killed_during(fixture: &Fixture, command: &str) {
     fixture.nodes.import_quick_to_stop(2);
     set_flags(fixture, "touch ready stop");
     (1..=2).for_each(|version| deploy_pair(fixture, version));
-    let before = docker.ok("ps -q");
+    let runs = |names: &str| docker.ok(&format!("inspect --format {{{{.State.StartedAt}}}} {names}"));
+    let before = runs("app-db-1 app-web-1");
     if command == "start" {
         fixture.done(&["stop"]);
     }
@@ -347,7 +348,7 @@ fn killed_during(fixture: &Fixture, command: &str) {
     let version = if command.starts_with("rollback") { "1" } else { "2" };
     for name in ["app-db-1", "app-web-1"] {
         assert_eq!(docker.ok_args(&["exec", name, "sh", "-c", "echo $VERSION"]), version);
-        assert!(!before.contains(&docker.ok(&format!("ps -q --filter name={name}$"))), "{name} is not new");
+        assert!(!before.contains(&runs(name)), "{name} has not started again");
     }
 }
 

@@ -11,6 +11,7 @@ use std::process::Command;
 
 pub const CASES: &[Case<Fixture>] = &[
     case("volumes are backed up, and restored by Gantry and by restic", volumes),
+    case("a service that is not stateful keeps its container through a backup and a restore", plain),
     full("a failed dump raises an alert and leaves no backup", dumps),
     full("backups follow their schedule and retention", schedule),
     full("an application and the cluster state are restored on an empty cluster", empty_cluster),
@@ -79,6 +80,17 @@ fn volumes(fixture: &Fixture) {
     let password = std::fs::read_to_string(fixture.nodes.path("password")).expect("the password");
     let shown = gantry.ok("resource inspect backup-config default") + &fixture.nodes.daemon_log(1);
     assert!(!shown.contains(password.trim()));
+}
+
+fn plain(fixture: &Fixture) {
+    let (_destination, gantry) = (Destination::new(fixture), fixture.gantry());
+    fixture.up(&FILE.replace("stateful: true, ", ""));
+    let sh = |script: &str| fixture.exec("db", &["sh", "-c", script]);
+    sh("echo one > /data/row; echo kept > /own");
+    gantry.ok("backup create app_db");
+    sh("echo two > /data/row");
+    gantry.ok("backup restore --force app_db");
+    assert_eq!(sh("cat /data/row /own"), "one\nkept");
 }
 
 fn dumps(fixture: &Fixture) {

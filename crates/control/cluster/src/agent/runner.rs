@@ -204,7 +204,6 @@ impl Driver {
     async fn live(&mut self, id: &TaskId) -> RunOutcome {
         let before = self.reports.get(id).map_or(TaskState::New, |status| status.state);
         let found = self.controller.adopt().await;
-        let inherits = found == Adopted::Nothing && self.task.reused_container().is_some();
         if found == Adopted::Nothing {
             if before >= TaskState::Starting {
                 let reason = match self.task.operation {
@@ -223,22 +222,20 @@ impl Driver {
                 return RunOutcome::StopRequested;
             }
             self.report(id, TaskState::Preparing, "preparing").await;
-            if !inherits && let Err(end) = self.prepare().await {
-                return end;
+            if self.task.reused_container().is_some() {
+                let stopped = self.writers.clone().wait_stopped(self.task.clone());
+                self.unless_stopped(stopped).await;
+            }
+            let controller = Arc::clone(&self.controller);
+            match self.unless_stopped(controller.prepare()).await {
+                None => return RunOutcome::StopRequested,
+                Some(Err(error)) => return RunOutcome::Failed(TaskState::Rejected, error),
+                Some(Ok(())) => {}
             }
         }
         if found != Adopted::Exited {
             self.report(id, TaskState::Ready, "prepared").await;
             self.reached(Goal::Run).await;
-            if inherits {
-                // Until now, the container has shown how its last run ended.
-                let stopped = self.writers.clone().wait_stopped(self.task.clone());
-                self.unless_stopped(stopped).await;
-                if let Err(end) = self.prepare().await {
-                    return end;
-                }
-                self.report(id, TaskState::Ready, "prepared").await;
-            }
             if found != Adopted::Running
                 && let Err(error) = Box::pin(self.mount_volumes()).await
             {
@@ -275,12 +272,6 @@ impl Driver {
             Some(Ok(exit)) => RunOutcome::Exited(exit),
             Some(Err(error)) => RunOutcome::Failed(TaskState::Failed, error),
         }
-    }
-
-    async fn prepare(&mut self) -> Result<(), RunOutcome> {
-        let controller = Arc::clone(&self.controller);
-        let prepared = self.unless_stopped(controller.prepare()).await.ok_or(RunOutcome::StopRequested)?;
-        prepared.map_err(|error| RunOutcome::Failed(TaskState::Rejected, error))
     }
 
     /// Mounts the task's cluster volumes unless it is asked to stop, and shows in its status what it waits

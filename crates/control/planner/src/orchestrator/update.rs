@@ -434,10 +434,16 @@ fn start_batch(
         Ok(parallelism) => parallelism.saturating_sub(busy),
     };
     // Update non-running slots first, since that costs no availability.
-    dirty.sort_by_key(|(_, slot)| slot.current().is_some_and(|task| task.status.state == TaskState::Running));
-    for (key, slot) in dirty.into_iter().take(free) {
+    let serves =
+        |task: &Arc<Task>| task.status.state == TaskState::Running && task.status.condition.is_none();
+    dirty.sort_by_key(|(_, slot)| slot.current().is_some_and(serves));
+    for (in_flight, (key, slot)) in (busy..).zip(dirty.into_iter().take(free)) {
         let only = slot.current().filter(|_| !slot.earlier().iter().any(|task| is_live(task)));
         if let Some(old) = only.filter(|task| container::is_restarted(service, task)) {
+            // Whatever the parallelism, a restart must not take all replicas down at once.
+            if in_flight > 0 && serves(old) {
+                break;
+            }
             // There is nothing to prepare until the container has stopped.
             draft.desire(old, TaskState::Shutdown);
             fill(draft, service, key, Some(slot), Start::AfterOthers);

@@ -186,12 +186,8 @@ impl World {
                     timestamp: Some(self.now.into()),
                     ..task.status.clone()
                 };
-                let container = match (task.reused_container(), *state) {
-                    (None, TaskState::Ready) => Some(task.id.as_str()),
-                    (Some(reused), TaskState::Starting) => Some(reused.container_id.as_str()),
-                    _ => None,
-                };
-                if let Some(id) = container.filter(|_| task.spec.lifecycle.is_compose()) {
+                if *state == TaskState::Ready && task.spec.lifecycle.is_compose() {
+                    let id = task.reused_container().map_or(task.id.as_str(), |it| it.container_id.as_str());
                     status.container_status.get_or_insert_default().container_id =
                         gantry_model::id::ReportedContainerId::parse(id).expect("an id");
                 }

@@ -45,6 +45,9 @@ impl Containers {
         }
         self.volumes.prepare(id, &mut new.mounts, &old.rootfs.lower).await?;
         self.check_volume_creators(&new)?;
+        // A container takes its SELinux labels from the one whose namespaces it shares.
+        let has_moved = (&new.spec.pid, &new.spec.ipc) != (&old.spec.pid, &old.spec.ipc);
+        let confinement = if has_moved { self.confinement(&new.spec)? } else { old.confinement.clone() };
         let (this, own) = (self.clone(), id.clone());
         let files = blocking("replacing container files", move || {
             // After a daemon restart, the last exit status would pass for that of the next run.
@@ -53,7 +56,7 @@ impl Containers {
             this.write_files(&own, files)
         });
         let files = files.await?;
-        let Record { created, rootfs, confinement, private_root, addresses, .. } = old.clone();
+        let Record { created, rootfs, private_root, addresses, .. } = old.clone();
         *container.record() = Record { created, rootfs, confinement, private_root, addresses, files, ..new };
         let saved = self.index.save(container).await;
         if saved.is_err() {

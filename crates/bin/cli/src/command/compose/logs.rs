@@ -64,6 +64,8 @@ struct Writer {
     has_terminal: bool,
     /// The tasks that have run in the container, oldest first: their IDs and the times of their last status.
     runs: Vec<(String, String)>,
+    /// Whether another task has taken the container over, and is about to start it.
+    has_next_run: bool,
     order: (String, i64, String),
 }
 
@@ -138,26 +140,27 @@ async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result
     let mut tasks: Vec<&Value> =
         tasks.list("").iter().filter(|task| !container_id(task).is_empty()).collect();
     tasks.sort_by_key(|task| (container_id(task), task.text("CreatedAt")));
-    let writer = |runs: &[&Value]| {
-        let task = *runs.last()?;
+    let has_written = |task: &&Value| match task.text("Status.State") {
+        "ready" | "preparing" | "accepted" => false,
+        // The log stream of a container that has not started yet would end immediately.
+        "starting" => !arguments.follow || !task.text("Status.GantryCondition").is_empty(),
+        _ => true,
+    };
+    let writer = |all: &[&Value]| {
+        let (task, runs) = (*all.last()?, &all[..=all.iter().rposition(has_written)?]);
         let service = chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"))?;
-        let has_written = match task.text("Status.State") {
-            "ready" | "preparing" | "accepted" => runs.len() > 1 && !arguments.follow,
-            // The log stream of a container that has not started yet would end immediately.
-            "starting" => !arguments.follow || !task.text("Status.GantryCondition").is_empty(),
-            _ => true,
-        };
         // A replica that has moved to another node has left its log in another container.
         let is_same = task.at("Spec.ContainerSpec") == service.at("Spec.TaskTemplate.ContainerSpec");
         let is_meant = arguments.index.is_none_or(|index| index == task.int("Slot"));
         let key = project::key(service);
         let run = |task: &&Value| (task.text("ID").to_owned(), task.text("Status.Timestamp").to_owned());
-        (has_written && is_meant && (is_same || is_current(task, service))).then(|| Writer {
+        (is_meant && (is_same || is_current(task, service))).then(|| Writer {
             id: container_id(task).to_owned(),
             node: task.text("NodeID").to_owned(),
             name: format!("{key}-{}", task.int("Slot")),
             has_terminal: service.flag("Spec.TaskTemplate.ContainerSpec.TTY"),
             runs: runs.iter().map(run).collect(),
+            has_next_run: runs.len() < all.len(),
             order: (key.to_owned(), task.int("Slot"), task.text("CreatedAt").to_owned()),
         })
     };
@@ -182,12 +185,14 @@ async fn print(
     let moment = |text: &Option<String>| {
         text.as_deref().map(|text| units::parse_since(text, jiff::Timestamp::now())).transpose()
     };
+    // The next run gets a stream of its own.
+    let end = writer.runs.last().filter(|_| writer.has_next_run && arguments.follow).map(|it| it.1.clone());
     let query = Query::new()
         .set("stdout", 1)
         .set("stderr", 1)
         .set("tail", if resume_at.is_some() { "all" } else { &arguments.tail })
         .option("since", moment(&resume_at.or_else(|| arguments.since.clone()))?)
-        .option("until", moment(&arguments.until)?)
+        .option("until", moment(&arguments.until.clone().or(end))?)
         .flag("timestamps", arguments.timestamps)
         .flag("follow", arguments.follow);
     let call = Call::get(format!("/containers/{}/logs", segment(&writer.id))).query(query);

@@ -200,10 +200,7 @@ impl Containers {
     /// error.
     fn row(&self, service: &Value, project: &str, task: &Value, whole: bool) -> Row {
         let key = project::key(service);
-        let id = match task.text("Status.ContainerStatus.ContainerID") {
-            "" if is_restarting(task) => task.text("GantryInheritedContainer.ContainerID"),
-            id => id,
-        };
+        let id = task.text("Status.ContainerStatus.ContainerID");
         let (state, error) = (task.text("Status.State"), task.text("Status.Err"));
         let mut row: Row = match self.by_id.get(id) {
             Some(container) => {

@@ -398,3 +398,24 @@ fn a_rename_is_noticed_as_a_second_writer_or_as_a_switch_to_other_data() {
     };
     assert_eq!(check(rename_volume, Vec::new()), (None, vec!["data".into()]));
 }
+
+#[test]
+fn starting_one_replica_never_takes_the_service_down() {
+    for (stopped, parallelism) in [(0, 1), (1, 1), (0, 0), (1, 0)] {
+        let mut services = changed(stateless("web:1", RestartCondition::Any), |spec| {
+            spec.mode = ServiceMode::Replicated { replicas: 2 };
+        });
+        let spec = &mut services.get_mut("app").expect("the service").spec;
+        spec.update_config.as_mut().expect("a configuration").parallelism = parallelism;
+        let (mut cluster, app) = deployed(1, services.clone());
+        let (first, task) = (containers(&cluster, &app), cluster.world.running(&app).remove(stopped));
+        let status = TaskStatus { condition: Some(TaskCondition::Stopped), ..task.status.clone() };
+        cluster.world.apply(&[Change::Status { task: task.id.clone(), status }]);
+        cluster.submit(services).expect("a deployment");
+        let ended = cluster.finish_with(|cluster| {
+            let status = service_status(&cluster.world.state, &cluster.world.service(&app));
+            assert!(status.running_tasks > 0, "replica {stopped}, parallelism {parallelism}");
+        });
+        assert_eq!((ended.state, containers(&cluster, &app)), (DeploymentState::Succeeded, first));
+    }
+}

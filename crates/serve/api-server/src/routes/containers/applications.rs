@@ -13,10 +13,10 @@ use gantry_engine::ContainerView;
 use gantry_executor::LABEL_TASK_ID;
 use gantry_http_server::ApiError;
 use gantry_model::id::TaskId;
-use gantry_model::task::Task;
+use gantry_model::task::{Task, TaskState};
 use gantry_planner::{State, application, is_container_replaced};
 use gantry_resources::application::api::LifecycleRequest;
-use gantry_resources::application::{LABEL_HASH, LABEL_STACK, service_key};
+use gantry_resources::application::{DeploymentState, LABEL_HASH, LABEL_STACK, service_key};
 use std::time::Duration;
 
 /// How long a start may take, including the wait for other deployments of the application.
@@ -27,11 +27,13 @@ fn task_id(view: &ContainerView) -> Option<TaskId> {
     TaskId::parse(view.spec.program.labels.get(LABEL_TASK_ID)?).ok()
 }
 
-/// Returns the task of a container, if that task has the Compose lifecycle and has ended.
-fn ended_task<'s>(daemon: &Daemon, state: &'s State, view: &ContainerView) -> Option<&'s Task> {
+/// Returns the task of a container, if that task has the Compose lifecycle, and has ended or waits for its
+/// restart delay.
+fn idle_task<'s>(daemon: &Daemon, state: &'s State, view: &ContainerView) -> Option<&'s Task> {
     let task = state.task(&task_id(view)?)?;
-    (task.spec.lifecycle.is_compose() && daemon.engine.containers.is_disabled(view.id.as_str()))
-        .then_some(task)
+    let is_waiting = task.restart_count > 0 && task.desired_state == TaskState::Ready;
+    let is_idle = is_waiting || daemon.engine.containers.is_disabled(view.id.as_str());
+    (task.spec.lifecycle.is_compose() && is_idle).then_some(task)
 }
 
 /// Returns whether a listing selects by one of the labels with which Docker Compose finds its containers.
@@ -44,36 +46,40 @@ pub(super) fn is_from_compose(filters: &Filters) -> bool {
 /// replaced, and would try to start any that it finds.
 pub(super) fn is_replaced(daemon: &Daemon, view: &ContainerView) -> bool {
     let Some(state) = daemon.cluster.known_state() else { return false };
-    ended_task(daemon, &state, view).is_some_and(|task| is_container_replaced(&state, task))
+    idle_task(daemon, &state, view).is_some_and(|task| is_container_replaced(&state, task))
 }
 
-/// Starts the service of a container whose task has ended, and waits until the container has started.
-/// Returns `false` if the container is of another kind, or the service has not taken it over.
+/// Starts the service of a container whose task is idle, and waits until the container or its replacement has
+/// started. Returns `false` if the container is of another kind.
 pub(super) async fn start(daemon: &Shared, principal: &Principal, id: &str) -> Result<bool, ApiError> {
     let view = daemon.engine.containers.get(id)?;
     let Some(state) = daemon.cluster.known_state() else { return Ok(false) };
-    let task = ended_task(daemon, &state, &view).filter(|task| !is_container_replaced(&state, task));
+    let task = idle_task(daemon, &state, &view).filter(|task| !is_container_replaced(&state, task));
     let Some(service) = task.and_then(|task| state.service(&task.service_id)) else { return Ok(false) };
     let Some(name) = service.spec.labels.get(LABEL_STACK) else { return Ok(false) };
     let services = vec![service_key(&service.spec).to_owned()];
     let started = async {
         let mut generation = None;
         loop {
-            let now = daemon.engine.containers.get(id)?;
-            let is_taken = task_id(&now) != task_id(&view);
-            if is_taken && now.state.started_at.is_some() {
+            let started_at = daemon.engine.containers.get(id).ok().and_then(|now| now.state.started_at);
+            if started_at.is_some() && started_at != view.state.started_at {
                 return Ok(true);
-            }
-            if is_taken && !now.state.error.is_empty() {
-                let problem = format!("failed to start container {}: {}", now.name, now.state.error);
-                return Err(ApiError::conflict(problem));
             }
             let Some(state) = daemon.cluster.known_state() else { return Ok(false) };
             let status = application::status(&state, name);
             match generation {
                 _ if status.running().is_some() => {}
-                Some(own) if status.generation() >= own => return Ok(false),
-                None if !is_taken => {
+                // `start` has skipped the service.
+                Some(0) => return Ok(false),
+                Some(own) if status.generation() >= own => {
+                    let ended = status.deployments.iter().find(|it| it.generation == own);
+                    let Some(failed) = ended.filter(|it| it.state != DeploymentState::Succeeded) else {
+                        return Ok(true);
+                    };
+                    let problem = format!("failed to start container {}: {}", view.name, failed.reason());
+                    return Err(ApiError::conflict(problem));
+                }
+                None => {
                     let body = LifecycleRequest { services: services.clone(), ..Default::default() };
                     let request = StartApplication { name: name.clone(), body };
                     match operations::start(daemon.clone(), principal.clone(), request).await {
