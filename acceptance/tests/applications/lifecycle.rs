@@ -21,6 +21,7 @@ const CASES: &[Case<Fixture>] = &[
     case("an unhealthy first start is not killed, and up succeeds when it has finished", slow_first_start),
     case("docker stop and start keep the container and its task", stop_and_start),
     case("start, restart and restart policies keep the container, also for docker compose", kept_container),
+    full("up keeps the containers of services that only follow their dependency", kept_dependents),
     case("an update is rolled back only if it cannot have written data", rollback_hazard),
     full("status names a container that a user has stopped", stopped_status),
     full("up gives up at its timeout, and leaves the containers alone", timeout),
@@ -156,8 +157,28 @@ fn kept_container(bench: &Fixture) {
     compose("restart");
     await_run(6);
 
+    assert_eq!(bench.done(&["ps", "-aq", "web"]), id);
+
     bench.done(&["up", "--force-recreate"]);
     assert_eq!(bench.exec("web", &["cat", "/runs"]), "run");
+}
+
+fn kept_dependents(bench: &Fixture) {
+    let file = "services:
+  db: {image: sample:1}
+  side: {image: sample:1, command: sleep 1000, network_mode: 'service:db'}
+  web: {image: sample:1, depends_on: {db: {condition: service_started, restart: true}}}";
+    bench.up(file);
+    let ids = bench.done(&["ps", "-q"]);
+    bench.done(&["stop"]);
+    bench.up(file);
+    assert_eq!(bench.done(&["ps", "-q"]), ids);
+
+    let side = bench.done(&["ps", "-q", "side"]);
+    bench.up(&file.replace("db: {image: sample:1}", "db: {image: sample:1, environment: [V=2]}"));
+    assert_eq!(bench.done(&["ps", "-q", "side"]), side);
+    assert_eq!(bench.exec("side", &["hostname"]), bench.exec("db", &["hostname"]));
+    bench.exec("side", &["wget", "-qO-", "http://127.0.0.1/"]);
 }
 
 fn stopped_status(bench: &Fixture) {

@@ -221,11 +221,11 @@ impl Driver {
             if self.stop_requested() {
                 return RunOutcome::StopRequested;
             }
-            self.report(id, TaskState::Preparing, "preparing").await;
             if self.task.reused_container().is_some() {
                 let stopped = self.writers.clone().wait_stopped(self.task.clone());
                 self.unless_stopped(stopped).await;
             }
+            self.report(id, TaskState::Preparing, "preparing").await;
             let controller = Arc::clone(&self.controller);
             match self.unless_stopped(controller.prepare()).await {
                 None => return RunOutcome::StopRequested,

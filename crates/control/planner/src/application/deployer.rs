@@ -189,7 +189,10 @@ impl Step<'_> {
                     _ if wanted.spec.is_stopped() => None,
                     Recreate::Always => Some(Force::Recreate),
                     policy if needs_start || policy == Recreate::Restart => Some(Force::Restart),
-                    policy => policy.applies(is_needed).then_some(Force::Recreate),
+                    policy if !policy.applies(is_needed) => None,
+                    // A rolling update avoids downtime, unless the service is down or shares its dependency's.
+                    _ if has_companion(&wanted.spec) || self.is_stopped(&wanted.spec) => Some(Force::Restart),
+                    _ => Some(Force::Recreate),
                 };
                 self.apply_service(key, wanted, force).map_err(|error| refusal(key, &error))?;
             }
@@ -262,6 +265,10 @@ impl Step<'_> {
             (self.status.not_updated, self.status.not_started) =
                 rollout.waiting().map(str::to_owned).partition(runs);
         }
+    }
+
+    fn is_stopped(&self, wanted: &ServiceSpec) -> bool {
+        self.state.service_named(&wanted.name).is_some_and(|old| old.spec.is_stopped())
     }
 
     /// Removes the tasks that a user has stopped, so that their members get new ones.
@@ -430,6 +437,12 @@ enum Force {
     Restart,
     /// The new tasks get new containers.
     Recreate,
+}
+
+/// Returns whether a service's containers use the namespaces or volumes of another service's.
+fn has_companion(spec: &ServiceSpec) -> bool {
+    let containers = spec.task_template.container_spec.iter();
+    containers.flat_map(|it| &it.host).any(|host| host.companions().next().is_some())
 }
 
 /// Returns `stored` with the replica count and any [`STOPPED_CONSTRAINT`] taken from `wanted`.

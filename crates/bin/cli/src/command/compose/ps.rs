@@ -87,6 +87,12 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let key = |task: &Value| service(task).map(project::key).unwrap_or_default();
     let place = |task: &Value| (key(task).to_owned(), task.int("Slot"), task.text("NodeID").to_owned());
     tasks.sort_by(|a, b| place(a).cmp(&place(b)).then_with(|| b.text("CreatedAt").cmp(a.text("CreatedAt"))));
+    // A container that was restarted has had several tasks. The newest describes it.
+    let mut seen = BTreeSet::new();
+    tasks.retain(|task| match task.text("Status.ContainerStatus.ContainerID") {
+        "" => true,
+        id => seen.insert(id),
+    });
     let containers = Containers::read(&name, &tasks, context).await?;
     let mut rows: Vec<Row> = tasks
         .iter()
