@@ -47,6 +47,16 @@ pub(super) fn is_restarted(service: &Service, old: &Task) -> bool {
         && fits(service, old)
 }
 
+/// Returns whether a task only continues a container that was working until the managers stopped it. There is
+/// then no new version to monitor.
+pub(super) fn is_proven(state: &State, task: &Task) -> bool {
+    task.reused_container().and_then(|it| state.task(&it.task_id)).is_some_and(|old| {
+        (old.status.state, old.status.condition, old.restart_count) == (TaskState::Shutdown, None, 0)
+            && old.running_at.is_some()
+            && old.spec.container_spec == task.spec.container_spec
+    })
+}
+
 /// Returns whether the service's current spec describes the container of `old`.
 fn fits(service: &Service, old: &Task) -> bool {
     let new = template_of(service);

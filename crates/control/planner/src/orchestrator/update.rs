@@ -391,7 +391,9 @@ fn all_proven(
             continue;
         }
         proven &= match current.status.state {
-            TaskState::Running => draft.passed(current.running_at, monitor),
+            TaskState::Running => {
+                container::is_proven(&draft.state, current) || draft.passed(current.running_at, monitor)
+            }
             state => state.is_terminal() && !wanted(current),
         };
     }
