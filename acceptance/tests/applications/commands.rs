@@ -1,7 +1,6 @@
 //! The standard `docker compose` subcommands, across all nodes.
 
 use crate::applications::Fixture;
-use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::docker::answer;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;

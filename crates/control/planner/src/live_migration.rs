@@ -93,7 +93,7 @@ pub fn begin(
 }
 
 fn obstacle(state: &State, service: &Service, task: &Task) -> Option<String> {
-    if let Err(obstacle) = Footprint::of_task(service, task).may_migrate() {
+    if let Err(obstacle) = Footprint::from_task(service, task).may_migrate() {
         return Some(obstacle.to_string());
     }
     let is_rival = |other: &Arc<Task>| {

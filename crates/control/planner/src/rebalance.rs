@@ -118,7 +118,7 @@ fn follow(
 
 /// Returns why a service's tasks must stay where they are.
 fn obstacle(state: &State, service: &Service) -> Option<String> {
-    if let Err(obstacle) = Footprint::of(service).may_move() {
+    if let Err(obstacle) = Footprint::from_service(service).may_move() {
         return Some(obstacle.to_string());
     }
     let (spec, counts) = (&service.spec, service_status(state, service));

@@ -196,7 +196,7 @@ fn mounted(state: &State, task: &Task) -> Vec<Need> {
         Some((replica.bound_volume(mount)?, is_own))
     });
     let anonymous =
-        service.into_iter().flat_map(|service| Footprint::of_task(service, task).anonymous_paths());
+        service.into_iter().flat_map(|service| Footprint::from_task(service, task).anonymous_paths());
     let anonymous = anonymous.map(|path| (replica.anonymous_volumes().name(path), false));
     let mut host_paths = Volume::host_path_records(&task.service_labels, &task.spec);
     host_paths.extend(service.into_iter().flat_map(|service| local_path::records(state, service, task)));
@@ -260,7 +260,7 @@ pub fn locate_service(state: &State, spec: &ServiceSpec) -> Result<Option<Locati
 
 /// Returns the volume record names needed by a service's first replica and current tasks.
 pub fn service_records(state: &State, service: &Service) -> BTreeSet<String> {
-    if !Footprint::of(service).has_local_data() {
+    if !Footprint::from_service(service).has_local_data() {
         return BTreeSet::new();
     }
     let first = first_task(state, &service.spec);
@@ -491,7 +491,7 @@ pub fn unconfirmed_writer<'s>(state: &'s State, service: &'s Service) -> Option<
     let has_started =
         |task: &&Arc<Task>| matches!(task.status.state, TaskState::Starting | TaskState::Running);
     let is_up = |task: &Task| state.node(&task.node_id).is_some_and(|it| it.status.state == NodeState::Ready);
-    let mount = Footprint::of(service).unfenced_mounts().next()?;
+    let mount = Footprint::from_service(service).unfenced_mounts().next()?;
     let started = || state.tasks_of_service(&service.id).filter(has_started);
     let old = started().find(|old| !is_up(old) && started().any(|new| new.slot == old.slot && is_up(new)))?;
     Some((old, &mount.source))

@@ -11,7 +11,7 @@
 //! let spec = serde_json::from_value(serde_json::json!({
 //!     "TaskTemplate": {"ContainerSpec": {"Mounts": [{"Source": "pgdata", "Target": "/data"}]}}
 //! }))?;
-//! assert_eq!(Footprint::of_spec(&spec).may_overlap(), Err(Obstacle::ExclusiveData("pgdata")));
+//! assert_eq!(Footprint::from_spec(&spec).may_overlap(), Err(Obstacle::ExclusiveData("pgdata")));
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 
@@ -126,18 +126,18 @@ pub struct Footprint<'s> {
 
 impl<'s> Footprint<'s> {
     /// Describes a spec. The volumes that its image declares are not known yet.
-    pub fn of_spec(spec: &'s ServiceSpec) -> Self {
+    pub fn from_spec(spec: &'s ServiceSpec) -> Self {
         Self { spec, template: &spec.task_template, anonymous_volumes: &[] }
     }
 
     /// Describes a stored service.
-    pub fn of(service: &'s Service) -> Self {
-        Self { anonymous_volumes: &service.anonymous_volumes, ..Self::of_spec(&service.spec) }
+    pub fn from_service(service: &'s Service) -> Self {
+        Self { anonymous_volumes: &service.anonymous_volumes, ..Self::from_spec(&service.spec) }
     }
 
     /// Describes one task, whose template may be older than the service's.
-    pub fn of_task(service: &'s Service, task: &'s Task) -> Self {
-        Self { template: &task.spec, ..Self::of(service) }
+    pub fn from_task(service: &'s Service, task: &'s Task) -> Self {
+        Self { template: &task.spec, ..Self::from_service(service) }
     }
 
     /// Describes the same service with another spec.
@@ -353,7 +353,7 @@ mod tests {
 
     /// Lists the operations that are refused.
     fn refused(spec: &ServiceSpec) -> String {
-        let it = Footprint::of_spec(spec);
+        let it = Footprint::from_spec(spec);
         let answers = [
             ("overlap", it.may_overlap()),
             ("default", it.may_overlap_by_default()),
@@ -406,9 +406,9 @@ mod tests {
             (json!([{"Type": "cluster", "Source": "v"}]), 1, 0),
         ] {
             let mut spec = spec(&json!({"Mounts": mounts}), json!({}), replicas);
-            assert_eq!(Footprint::of_spec(&spec).unfenced_mounts().count(), count, "{mounts}");
+            assert_eq!(Footprint::from_spec(&spec).unfenced_mounts().count(), count, "{mounts}");
             spec.task_template.singleton = true;
-            assert_eq!(Footprint::of_spec(&spec).unfenced_mounts().count(), 0, "{mounts}");
+            assert_eq!(Footprint::from_spec(&spec).unfenced_mounts().count(), 0, "{mounts}");
         }
     }
 
@@ -431,7 +431,7 @@ mod tests {
         for pair in mounts.iter().flat_map(|first| mounts.iter().map(move |second| json!([first, second]))) {
             let spec = spec(&json!({"Mounts": pair}), json!({}), 1);
             let task = Task { spec: spec.task_template.clone().into(), slot: 1, ..Task::default() };
-            assert_eq!(Footprint::of_spec(&spec).may_overlap().is_err(), task.waits_for(&task), "{pair}");
+            assert_eq!(Footprint::from_spec(&spec).may_overlap().is_err(), task.waits_for(&task), "{pair}");
         }
     }
 }

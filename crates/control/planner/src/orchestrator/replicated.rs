@@ -99,7 +99,7 @@ fn remove_slots<'s>(
     if count == 0 {
         return BTreeSet::new();
     }
-    let has_volumes = Footprint::of(service).has_local_data();
+    let has_volumes = Footprint::from_service(service).has_local_data();
     let mut on_node: HashMap<&NodeId, usize> = HashMap::new();
     let mut ranked = Vec::with_capacity(occupied.len());
     for (key, slot) in occupied {

@@ -225,7 +225,7 @@ fn first_start(service: &Service, slot: Option<&Slot>) -> Option<FirstStart> {
     match update::config_of(service).failure_action() {
         FailureAction::Pause => Some(reason),
         // An update that does not pause would leave every replica unhealthy.
-        FailureAction::Continue => Footprint::of(service).writes_data().then_some(reason),
+        FailureAction::Continue => Footprint::from_service(service).writes_data().then_some(reason),
         // Swarm rolls back only if the user has asked for that.
         FailureAction::Rollback => None,
     }

@@ -62,7 +62,7 @@ fn is_rolling_back(service: &Service) -> bool {
 pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) {
     if state_of(service).is_some_and(UpdateState::is_paused) {
         // Restarts continue while paused, and succeed once a user fixes the cause.
-        if (service.lifecycle().is_compose() || Footprint::of(service).writes_data())
+        if (service.lifecycle().is_compose() || Footprint::from_service(service).writes_data())
             && !slots.values().any(|slot| is_dirty(draft, service, slot))
             && all_recovered(draft, slots, config_of(service).monitor().max(STABLE_RUN))
         {
@@ -161,7 +161,7 @@ pub fn is_in_the_way(service: &Service, old: &Task) -> bool {
 
 /// Returns whether a slot's tasks must never overlap, be it in an update or in a drain.
 pub fn is_exclusive(service: &Service) -> bool {
-    !must_overlap(service) && Footprint::of(service).may_overlap().is_err()
+    !must_overlap(service) && Footprint::from_service(service).may_overlap().is_err()
 }
 
 fn must_overlap(service: &Service) -> bool {
@@ -226,7 +226,7 @@ fn updated<'s>(service: &Service, slot: &'s Slot) -> impl Iterator<Item = &'s Ta
 /// Returns whether a task counts as failed because it is unhealthy. Returns `false` if the service writes
 /// data, because the task may be in the middle of a data migration.
 fn fails_health_check(service: &Service, task: &Task) -> bool {
-    task.is_unhealthy() && !Footprint::of(service).writes_data()
+    task.is_unhealthy() && !Footprint::from_service(service).writes_data()
 }
 
 fn failed_early(service: &Service, task: &Task, monitor: Duration) -> bool {
@@ -294,7 +294,7 @@ fn rollback_hazard(
             Some(old) if was_migrated(state, service, old) => {
                 Some("another service was also updated, and its new version has written to this service's data")
             }
-            _ if Footprint::of(service).writes_data() && !last_writer.as_ref().is_some_and(is_old) => {
+            _ if Footprint::from_service(service).writes_data() && !last_writer.as_ref().is_some_and(is_old) => {
                 Some("the new version may have written to the service's data")
             }
             _ => None,

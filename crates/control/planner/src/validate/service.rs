@@ -119,7 +119,7 @@ fn check_keeps_volume(
     if let Some(reason) = volume::change::refusal(state, existing, wanted) {
         return spec(reason);
     }
-    let (old, new) = (Footprint::of(existing), Footprint::of_spec(wanted));
+    let (old, new) = (Footprint::from_service(existing), Footprint::from_spec(wanted));
     let had_own = |shared: &&str| old.is_one_per_node() && volume::has_own_copy(state, existing, shared);
     if let Some(shared) = new.shared_volume().filter(had_own) {
         return spec(format!(
@@ -442,7 +442,7 @@ fn fencing_warning(wanted: &ServiceSpec) -> Option<String> {
         mount.is_volume() && !options.filter_map(|it| it.get("o")).any(|flags| flags.contains("bind"))
     };
     let Mount { source, .. } =
-        Footprint::of_spec(wanted).unfenced_mounts().find(is_shared).filter(|_| is_undecided)?;
+        Footprint::from_spec(wanted).unfenced_mounts().find(is_shared).filter(|_| is_undecided)?;
     Some(format!(
         "if the task's node is cut off, the task and its replacement can both write to the volume {source}. Set \
          the label gantry.singleton=true to prevent that, or gantry.singleton=false to accept it"
@@ -453,7 +453,7 @@ fn fencing_warning(wanted: &ServiceSpec) -> Option<String> {
 fn data_warning(wanted: &ServiceSpec) -> Option<String> {
     let starts_first =
         wanted.update_config.as_ref().is_some_and(|config| config.order() == UpdateOrder::StartFirst);
-    let footprint = Footprint::of_spec(wanted);
+    let footprint = Footprint::from_spec(wanted);
     if let Some(obstacle) = footprint.may_overlap().err().filter(|_| starts_first) {
         let remedy = match obstacle {
             Obstacle::ExclusiveData(_) => ". If the service only reads from it, make the mount read-only",

@@ -110,7 +110,7 @@ fn check_plans(state: &State, wanted: &ServiceSpec, plans: &PlanSpecs) -> Result
     if backup.command.is_some() {
         return Ok(());
     }
-    if let Some(shared) = Footprint::of_spec(wanted).shared_volume() {
+    if let Some(shared) = Footprint::from_spec(wanted).shared_volume() {
         return spec(format!(
             "cannot back up the volume {shared}, because the other replicas write to it while one is stopped. Set \
              backup.command and backup.restore-command instead"

@@ -15,7 +15,7 @@ pub(super) fn check(wanted: &ServiceSpec, existing: Option<&Service>) -> Result<
     if kind == StrategyKind::Rolling {
         return Ok(());
     }
-    match obstacle(Footprint::of_spec(wanted), wanted).or_else(|| update_obstacle(existing?, wanted)) {
+    match obstacle(Footprint::from_spec(wanted), wanted).or_else(|| update_obstacle(existing?, wanted)) {
         Some(reason) => spec(format!(
             "service {} cannot use a {kind} update: {reason}. To use a rolling update, set the label \
              {STRATEGY_LABEL}=rolling",
@@ -46,8 +46,8 @@ fn update_obstacle(existing: &Service, wanted: &ServiceSpec) -> Option<String> {
     };
     // An update that is already staged must stay changeable, whatever volumes its tasks have reported.
     let footprint = match existing.staged_update {
-        Some(_) => Footprint::of_spec(stable),
-        None => Footprint::of(existing).with_spec(stable),
+        Some(_) => Footprint::from_spec(stable),
+        None => Footprint::from_service(existing).with_spec(stable),
     };
     let reason = if let Some(reason) = obstacle(footprint, stable) {
         return Some(reason);

@@ -37,7 +37,7 @@ fn data<'s>(state: &State, service: &'s Service, spec: &'s ServiceSpec) -> Vec<D
         };
         Some(Data { name, mount_point: &mount.target, is_anonymous: mount.is_anonymous() })
     });
-    let anonymous = Footprint::of(service).with_spec(spec).anonymous_paths().map(|path| Data {
+    let anonymous = Footprint::from_service(service).with_spec(spec).anonymous_paths().map(|path| Data {
         name: replica.anonymous_volumes().name(path),
         mount_point: path,
         is_anonymous: true,
@@ -197,7 +197,7 @@ pub(crate) fn anonymous_switches(
 /// records, so it also works after the service was scaled to zero or removed.
 pub(crate) fn sharing_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let has_second = |name: &str| has_data(state, &Volume::slot_record(name, 2));
-    if let Some(name) = Footprint::of_spec(spec).shared_volume().filter(|name| has_second(name)) {
+    if let Some(name) = Footprint::from_spec(spec).shared_volume().filter(|name| has_second(name)) {
         return Some(format!(
             "all replicas will share the first replica's volume {name}. The other replicas will no longer \
              use their own instances of the volume. To keep a separate volume for each replica, allow only \
@@ -205,7 +205,7 @@ pub(crate) fn sharing_warning(state: &State, spec: &ServiceSpec) -> Option<Strin
         ));
     }
     let is_spread = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })
-        && Footprint::of_spec(spec).is_one_per_node();
+        && Footprint::from_spec(spec).is_one_per_node();
     let mounts = spec.task_template.mounts().iter().filter(|mount| is_spread && mount.is_writable_data());
     let name = mounts.map(|mount| &mount.source).find(|name| has_data(state, name) && !has_second(name))?;
     Some(format!(

@@ -25,7 +25,7 @@ fn applies(spec: &ServiceSpec, template: &TaskSpec) -> bool {
 
 /// Returns the names of the existing records that pin a task.
 pub(super) fn records(state: &State, service: &Service, task: &Task) -> Vec<String> {
-    let paths = Footprint::of_task(service, task).pinnable_paths();
+    let paths = Footprint::from_task(service, task).pinnable_paths();
     let paths = paths.filter(|_| task.slot == 1 && applies(&service.spec, &task.spec));
     let names = paths.map(|path| Volume::service_path_record(&service.spec.name, path));
     names.filter(|name| stored(state, name).is_some()).collect()
@@ -34,7 +34,7 @@ pub(super) fn records(state: &State, service: &Service, task: &Task) -> Vec<Stri
 /// Pins the local directories that a service's only replica has reported, and removes pins that no longer
 /// apply.
 pub(super) fn observe(draft: &mut Draft<'_>, service: &Service) {
-    for path in Footprint::of(service).pinnable_paths() {
+    for path in Footprint::from_service(service).pinnable_paths() {
         let (state, name) = (&draft.state, Volume::service_path_record(&service.spec.name, path));
         let key = stored(state, &name).map(RawResource::key);
         if !applies(&service.spec, &service.spec.task_template) {
@@ -63,7 +63,7 @@ fn is_settled(state: &State, service: &Service) -> bool {
 /// Tells the user what a writable bind mount means for the placement of a service in a cluster.
 pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_undecided = applies(spec, &spec.task_template) && !spec.labels.contains_key(PIN_LABEL);
-    let path = Footprint::of_spec(spec).pinnable_paths().next().filter(|_| is_undecided)?;
+    let path = Footprint::from_spec(spec).pinnable_paths().next().filter(|_| is_undecided)?;
     let (name, pin) = (&spec.name, record(state, &Volume::service_path_record(&spec.name, path)));
     let effect = match (spec.mode, pin) {
         _ if state.nodes().len() < 2 || spec.is_stopped() => return None,

@@ -87,7 +87,7 @@ impl Group {
         let here: BTreeSet<String> = here.map(|record| record.metadata.name.clone()).collect();
         let mut rest: Vec<(Task, Vec<String>)> = Vec::new();
         for service in state.services().iter().filter(|service| !service.spec.mode.is_by_node()) {
-            if Footprint::of(service).has_local_data()
+            if Footprint::from_service(service).has_local_data()
                 || companions(&service.spec.task_template).next().is_some()
             {
                 let live = state.tasks_of_service(&service.id).filter(|task| is_live(task));

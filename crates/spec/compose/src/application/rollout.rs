@@ -38,7 +38,7 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
     spec.task_template.resources = resources(subject, &deploy, notes);
     if !spec.mode.is_job() {
         // In the spec, a read-only API socket looks the same as a writable one.
-        let is_alone = Footprint::of_spec(spec).may_overlap_by_default().is_err()
+        let is_alone = Footprint::from_spec(spec).may_overlap_by_default().is_err()
             || subject.service.volumes.iter().any(|mount| mounts::is_api_socket(mount) && !mount.read_only);
         let usual = if is_alone { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst };
         spec.update_config = Some(update(subject, deploy.update_config.as_ref(), usual));
