@@ -84,8 +84,8 @@ impl Client {
         }
     }
 
-    /// Forgets what a power cut may undo: processes, files that nobody has synced, and images that no container
-    /// has used.
+    /// Forgets what a power cut may undo: processes, files that nobody has synced, and images that no
+    /// container has used.
     pub fn lose_power(&mut self) {
         for container in self.containers.values_mut() {
             container.running = None;
@@ -237,7 +237,7 @@ impl Client {
         }
     }
 
-    /// Copies a file into the container's volume with `docker cp`. An acknowledged copy must outlive the daemon.
+    /// Copies a file into the container's volume with `docker cp`. The copy must outlive the daemon.
     fn copy_into(&mut self, name: &str, volume: &str) -> OperationResult {
         let token = self.random.below(u64::MAX).to_string();
         let known = self.volumes.entry(volume.to_owned()).or_default();

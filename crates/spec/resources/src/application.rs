@@ -130,6 +130,9 @@ impl From<ServiceSpec> for Component {
     }
 }
 
+/// Stands for the application in the pins of other services. No application has this name.
+pub(crate) const NO_APPLICATION: &str = "_";
+
 /// The policy for replacing the tasks of a service whose spec is unchanged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -267,7 +270,7 @@ pub fn check_name(name: &str) -> Result<(), InvalidName> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
     let is_valid = (1..=255).contains(&name.len())
         && name.bytes().all(is_allowed)
-        && name != crate::volume::NO_APPLICATION;
+        && name != NO_APPLICATION;
     if is_valid { Ok(()) } else { Err(InvalidName(name.to_owned())) }
 }
 

@@ -270,8 +270,8 @@ impl<'s> Footprint<'s> {
         })
     }
 
-    /// Returns the host paths that pin the first replica of a service from `service create` or `stack deploy`,
-    /// if its node reports them as local directories and the user has not decided otherwise.
+    /// Returns the host paths that pin the first replica of a service from `service create` or
+    /// `stack deploy`, if its node reports them as local directories and the user has not decided otherwise.
     pub fn pinnable_paths(self) -> impl Iterator<Item = &'s str> {
         let Self { spec, template, .. } = self;
         let is_path = |mount: &&Mount| {

@@ -1,6 +1,6 @@
 //! Records that bind service volumes to nodes.
 
-use crate::application::{LABEL_DIR, LABEL_SERVICE, LABEL_STACK};
+use crate::application::{LABEL_DIR, LABEL_SERVICE, LABEL_STACK, NO_APPLICATION};
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::container::{Mount, check_volume_name, clean_path};
 use gantry_model::id::NodeId;
@@ -48,9 +48,6 @@ pub struct HostPath<'r> {
     /// The path on the node.
     pub path: String,
 }
-
-/// Stands for the application in the pins of other services. No application has this name.
-pub(crate) const NO_APPLICATION: &str = "_";
 
 /// Escape sequence for `@` in paths, because `@` is the slot separator in record names.
 const ESCAPED_AT: &str = "%40";

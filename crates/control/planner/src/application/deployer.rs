@@ -190,7 +190,7 @@ impl Step<'_> {
                     Recreate::Always => Some(Force::Recreate),
                     policy if needs_start || policy == Recreate::Restart => Some(Force::Restart),
                     policy if !policy.applies(is_needed) => None,
-                    // A rolling update avoids downtime, unless the service is down or shares its dependency's.
+                    // A rolling update would not spare these any downtime.
                     _ if has_companion(&wanted.spec) || self.is_stopped(&wanted.spec) => Some(Force::Restart),
                     _ => Some(Force::Recreate),
                 };

@@ -141,8 +141,8 @@ fn empty_volumes<'s>(state: &State, spec: &'s ServiceSpec) -> Vec<(&'s Mount, St
 }
 
 /// Returns the volumes that a new service leaves behind because it ran before, and has since become stateful
-/// or ceased to be. The volume `data` is then `data-1` for the first member. `declared` are the volumes of the
-/// Compose files.
+/// or ceased to be. The volume `data` is then `data-1` for the first member. `declared` are the volumes of
+/// the Compose files.
 pub(crate) fn stateful_switches(
     state: &State,
     spec: &ServiceSpec,

@@ -106,7 +106,7 @@ pub async fn until<T>(
     loop {
         for writer in all {
             let Some(last) = writer.runs.last() else { continue };
-            // A stream ends with its run. After a restart, continue where the run that was followed has ended.
+            // A stream ends with its run. After a restart, continue where that run has ended.
             let since = match known.insert(writer.id.clone(), last.clone()) {
                 None => None,
                 Some((task, _)) if task == last.0 => continue,

@@ -48,7 +48,7 @@ pub(super) async fn check(
     Ok(warnings)
 }
 
-/// Returns the named volumes that the container mounts or inherits, and whether each is an ordinary local one.
+/// Returns the named volumes that the container mounts or inherits, and whether each is a plain local one.
 fn named_volumes(daemon: &Daemon, principal: &Principal, spec: &Spec) -> BTreeMap<String, bool> {
     let sources =
         spec.volumes_from.iter().filter_map(|from| daemon.engine.containers.get(&from.container).ok());
