@@ -268,9 +268,7 @@ pub struct InvalidName(String);
 /// Fails if the name is empty, too long, or has other characters.
 pub fn check_name(name: &str) -> Result<(), InvalidName> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-    let is_valid = (1..=255).contains(&name.len())
-        && name.bytes().all(is_allowed)
-        && name != NO_APPLICATION;
+    let is_valid = (1..=255).contains(&name.len()) && name.bytes().all(is_allowed) && name != NO_APPLICATION;
     if is_valid { Ok(()) } else { Err(InvalidName(name.to_owned())) }
 }
 

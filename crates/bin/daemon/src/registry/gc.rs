@@ -46,8 +46,12 @@ struct GcRequest {
     grace: Option<Duration>,
 }
 
-/// The report, or the reason that the collection failed.
-type GcResponse = Result<GcReport, String>;
+type GcResponse = Result<GcReport, GcFailure>;
+
+/// The reason that a collection failed, as it is sent over the control socket.
+#[derive(Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
+#[error("{0}")]
+struct GcFailure(String);
 
 /// Returns a path to the control socket of the form `/proc/self/fd/N/...`, because the real path may exceed
 /// the length limit for Unix socket paths.
@@ -96,11 +100,11 @@ async fn serve(registry: &Arc<Registry>, retention: Option<Retention>, mut strea
         return;
     }
     let answer = match serde_json::from_str::<GcRequest>(&line) {
-        Err(error) => Err(format!("invalid request: {error}")),
+        Err(error) => Err(GcFailure(format!("invalid request: {error}"))),
         Ok(request) => {
             let registry = Arc::clone(registry);
             let work = gantry_task::spawn_blocking(move || request.execute(&registry, retention));
-            work.await.unwrap_or_else(|_| Err("garbage collection was interrupted".to_owned()))
+            work.await.unwrap_or_else(|_| Err(GcFailure("garbage collection was interrupted".to_owned())))
         }
     };
     let text = serde_json::to_string(&answer).unwrap_or_default() + "\n";
@@ -112,7 +116,7 @@ impl GcRequest {
     fn execute(&self, registry: &Registry, retention: Option<Retention>) -> GcResponse {
         let untagged = Retention::new(self.keep_untagged, self.keep_last).or(retention);
         let grace = self.grace.unwrap_or(gantry_registry::Options::default().blob_grace);
-        registry.collect_by(grace, untagged).map_err(|error| chain(&error))
+        registry.collect_by(grace, untagged).map_err(|error| GcFailure(chain(&error)))
     }
 }
 
@@ -223,7 +227,7 @@ pub(super) fn main(args: &[String]) -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) => return error.report("gantry registry gc"),
     };
-    match collect(&data, request).unwrap_or_else(|error| Err(chain(&error))) {
+    match collect(&data, request).unwrap_or_else(|error| Err(GcFailure(chain(&error)))) {
         Ok(GcReport { manifests, blobs, bytes, spared, repositories, uploads }) => {
             let size = human_size(bytes);
             println!(
