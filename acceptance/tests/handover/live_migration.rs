@@ -170,7 +170,7 @@ fn refusals(nodes: &Nodes) {
     for (flags, reason) in [
         ("--mount type=volume,target=/data", "the files mounted at /data would stay"),
         ("--network host", "shares a namespace"),
-        ("--label gantry.sockets=81", "cannot leave the task's current node"),
+        ("--label gantry.sockets=81", "takes over from the old one on the same node"),
         (&format!("--constraint node.hostname=={}", nodes.hostname(1)), "constraints not satisfied"),
     ] {
         let web = nodes.service("web").flags(flags).create();
