@@ -14,7 +14,7 @@ pub use spec::{
 
 use crate::http_ingress::{all_labels, is_scaled};
 use crate::id::{ServiceId, TaskId};
-use crate::service::{STOPPED_CONSTRAINT, Service, ServiceMode, ServiceSpec, Version};
+use crate::service::{Service, ServiceMode, ServiceSpec, Version};
 use crate::string_enum::string_enum;
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -40,10 +40,10 @@ pub fn is_transient(spec: &ServiceSpec) -> bool {
 impl ServiceSpec {
     /// Returns whether the service is stopped.
     ///
-    /// A service is stopped if it has [`STOPPED_CONSTRAINT`], or if it has 0 replicas and is not autoscaled.
+    /// A service is stopped if its placement says so, or if it has 0 replicas and is not autoscaled.
     /// Autoscaled services are excluded because their replica count is only an initial value.
     pub fn is_stopped(&self) -> bool {
-        self.task_template.placement.constraints.iter().any(|constraint| constraint == STOPPED_CONSTRAINT)
+        self.task_template.placement.is_stopped
             || (self.mode == (ServiceMode::Replicated { replicas: 0 }) && !is_scaled(self))
     }
 }

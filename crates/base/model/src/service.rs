@@ -227,8 +227,8 @@ impl ServiceSpec {
     }
 }
 
-/// A placement constraint that no node satisfies. Adding the constraint stops a service. Global and
-/// autoscaled services are stopped this way, because setting the replica count to 0 does not work for them.
+/// A placement constraint that no node satisfies. It represents [`Placement::is_stopped`] in JSON, because
+/// Docker clients drop unknown fields when they update a service.
 pub const STOPPED_CONSTRAINT: &str = "node.id==(stopped)";
 
 /// The spec of a task.
@@ -402,8 +402,13 @@ impl TaskRestartPolicy {
 
 /// Task placement constraints and preferences.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "PascalCase")]
+#[serde(default, rename_all = "PascalCase", remote = "Self")]
+#[schemars(!remote)]
 pub struct Placement {
+    /// Whether the tasks may run nowhere. Global and autoscaled services are stopped this way, because a
+    /// replica count of 0 does not stop them.
+    #[serde(skip)]
+    pub is_stopped: bool,
     /// Constraints, such as `node.labels.zone==a`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<String>,
@@ -416,6 +421,29 @@ pub struct Placement {
     /// Platforms that the image supports.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub platforms: Vec<crate::platform::NodePlatform>,
+}
+
+impl Placement {
+    /// Returns the constraints that a node must meet. If the service is stopped, no node meets them.
+    pub fn effective_constraints(&self) -> Vec<String> {
+        let stopped = self.is_stopped.then(|| STOPPED_CONSTRAINT.to_owned());
+        self.constraints.iter().cloned().chain(stopped).collect()
+    }
+}
+
+impl Serialize for Placement {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(&Self { constraints: self.effective_constraints(), ..self.clone() }, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Placement {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut placement = Self::deserialize(deserializer)?;
+        placement.is_stopped =
+            placement.constraints.extract_if(.., |it| it == STOPPED_CONSTRAINT).count() > 0;
+        Ok(placement)
+    }
 }
 
 /// One placement preference.

@@ -4,7 +4,7 @@ use crate::http_ingress::all_labels;
 use crate::member::{self, Member};
 use crate::plan::{JobStep, OperationKind, Plan};
 use crate::service::{Service, ServiceSpec};
-use crate::task::Task;
+use crate::task::{Task, TaskKind};
 
 impl ServiceSpec {
     /// Returns whether a feature is enabled by `label` or by a setting below it. `label=false` disables it.
@@ -42,7 +42,7 @@ impl Task {
     /// Returns whether the task is a call or a step of a plan. Such a task is not a replica, and works in a
     /// replica's container unless it is a [`Self::plan_job`].
     pub fn borrows_container(&self) -> bool {
-        self.call().is_some() || self.operation.is_some()
+        matches!(self.kind(), TaskKind::Call | TaskKind::PlanStep | TaskKind::PlanJob)
     }
 
     /// If the task runs a plan's job in its own container, returns the job.

@@ -305,16 +305,80 @@ impl Task {
         (!asked.is_empty()).then(|| asked.replace("{{.Task.Slot}}", &self.slot.to_string()))
     }
 
+    /// Returns what the task is for.
+    pub fn kind(&self) -> TaskKind {
+        match (&self.operation, &self.work) {
+            (Some(_), _) if self.plan_job().is_some() => TaskKind::PlanJob,
+            (Some(_), _) => TaskKind::PlanStep,
+            (None, Some(work)) if work.call.is_some() => TaskKind::Call,
+            (None, Some(_)) => TaskKind::Shard,
+            (None, None) if self.job_iteration.is_some() => TaskKind::Completion,
+            (None, None) if self.service_id.is_empty() => TaskKind::Attachment,
+            (None, None) => TaskKind::Replica,
+        }
+    }
+
+    /// Returns whether the task stands for a standalone container on a cluster network.
+    pub fn is_attachment(&self) -> bool {
+        self.kind() == TaskKind::Attachment
+    }
+
+    /// Returns whether the task is part of a job's run.
+    pub fn is_in_run(&self) -> bool {
+        matches!(self.kind(), TaskKind::Shard | TaskKind::Call)
+    }
+
+    /// Returns whether the task belongs to a job of either kind, Swarm's or Gantry's.
+    pub fn is_job(&self) -> bool {
+        matches!(self.kind(), TaskKind::Completion | TaskKind::Shard | TaskKind::Call)
+    }
+
+    /// Returns what identifies the task's slot within its service.
+    pub fn slot_key(&self) -> SlotKey {
+        match self.slot {
+            0 => SlotKey::Node(self.node_id.clone()),
+            number => SlotKey::Replica(number),
+        }
+    }
+
     /// Returns the default container name: `web.2.ID`, or `web.NODE.ID` for a global service. For a network
     /// attachment task, returns the task's name.
     pub fn container_name(&self) -> String {
         let Self { service_name, id, .. } = self;
         match self.slot {
-            _ if self.service_id.is_empty() => self.name.clone(),
+            _ if self.is_attachment() => self.name.clone(),
             0 => format!("{service_name}.{}.{id}", self.node_id),
             slot => format!("{service_name}.{slot}.{id}"),
         }
     }
+}
+
+/// What a task is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TaskKind {
+    /// Runs a replica of a service.
+    Replica,
+    /// Holds the addresses of a standalone container on a cluster network.
+    Attachment,
+    /// Belongs to a service in the mode `replicated-job` or `global-job`.
+    Completion,
+    /// Runs a shard of a job's run in its own container.
+    Shard,
+    /// Runs a shard of a resident job's run in a replica's container.
+    Call,
+    /// Runs a step of a plan in a replica's container, or on its volumes.
+    PlanStep,
+    /// Runs a step of a plan in its own container.
+    PlanJob,
+}
+
+/// Identifies a slot of a service.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum SlotKey {
+    /// The n-th replica.
+    Replica(u64),
+    /// A global service's slot on a node.
+    Node(NodeId),
 }
 
 /// A node-local volume that a task uses. This type appears in two places. In the task, managers list the

@@ -227,6 +227,11 @@ impl TaskSpec {
         self.container_spec.as_ref().map_or(&[], |container| &container.mounts)
     }
 
+    /// Returns the services whose namespaces or volumes the containers use.
+    pub fn companions(&self) -> impl Iterator<Item = &str> {
+        self.container_spec.iter().flat_map(|it| &it.host).flat_map(|host| host.companions())
+    }
+
     /// Returns whether the containers can write persistent data.
     pub fn writes_data(&self) -> bool {
         self.mounts().iter().any(Mount::is_writable_data) || self.writable_volumes_from().next().is_some()
@@ -310,8 +315,7 @@ impl Task {
     /// Returns whether the task's anonymous volumes are kept after the task is removed. They are not kept for
     /// global services and jobs, except for a plan's job that uses the volumes of a replica.
     pub fn keeps_anonymous_volumes(&self) -> bool {
-        let is_job = self.work.is_some() || self.job_iteration.is_some();
-        self.slot != 0 && !is_job && self.plan_job().is_none_or(|job| job.mounts_volumes)
+        self.slot != 0 && !self.is_job() && self.plan_job().is_none_or(|job| job.mounts_volumes)
     }
 
     /// Returns the sizes that the task's mounts ask for. Omits a volume whose name depends on the node or on

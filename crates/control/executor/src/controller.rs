@@ -430,7 +430,7 @@ impl Controller {
     async fn drain(&self, view: &ContainerView) {
         let task = &self.context.task;
         // With handover, the successor shares the task's sockets or has taken over its connections.
-        if task.work.is_some() || !task.spec.handover.is_empty() {
+        if task.is_in_run() || !task.spec.handover.is_empty() {
             return;
         }
         let drained = async {
@@ -579,7 +579,7 @@ impl Controller {
             self.identify_volumes(&view).await?;
         }
         let task = &self.context.task;
-        let is_job = task.work.is_some() || task.job_iteration.is_some() || task.plan_job().is_some();
+        let is_job = task.is_job() || task.plan_job().is_some();
         if is_job && view.state.status != ContainerStatus::Created {
             // A previous daemon started the job. If it has just exited, starting it again would run it twice.
             return Ok(());
@@ -788,7 +788,7 @@ impl TaskController for Controller {
         let went_down = state.is_lost || state.is_halted;
         state.lease_expired
             || match self.lifecycle() {
-                Lifecycle::Swarm => went_down && self.context.task.work.is_some(),
+                Lifecycle::Swarm => went_down && self.context.task.is_in_run(),
                 Lifecycle::Compose | Lifecycle::OneOff => {
                     went_down || self.is_abandoned.load(Ordering::Relaxed)
                 }

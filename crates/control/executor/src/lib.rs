@@ -384,7 +384,7 @@ impl Executor for NodeExecutor {
         let is_present = || {
             find(&self.engine, &task.id).is_some_and(|view| view.state.status != ContainerStatus::Removing)
         };
-        if task.work.is_some() && !(logs.is_ok() && is_present()) {
+        if task.is_in_run() && !(logs.is_ok() && is_present()) {
             return self.run_logs.read(task, options).await;
         }
         logs

@@ -259,7 +259,7 @@ mod tests {
     use super::*;
     use gantry_model::http_ingress::SCALE_PREFIX as PREFIX;
     use gantry_model::load::Traffic;
-    use gantry_model::service::{STOPPED_CONSTRAINT, ServiceSpec};
+    use gantry_model::service::ServiceSpec;
 
     pub fn service(labels: &[(&str, &str)], replicas: u64, present: Option<u64>) -> Service {
         let labels = labels.iter().map(|(key, value)| (format!("{PREFIX}{key}"), (*value).to_owned()));
@@ -335,7 +335,7 @@ mod tests {
         for min in ["0", "1"] {
             let mut service = service(&[("min", min), ("max", "2"), ("at-once", "10")], 0, None);
             assert_eq!(decide(&service), Some(1), "0 replicas are only the initial number");
-            service.spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned());
+            service.spec.task_template.placement.is_stopped = true;
             assert_eq!(decide(&service), None);
         }
     }

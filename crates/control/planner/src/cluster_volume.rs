@@ -179,7 +179,7 @@ fn is_single_node(volume: Stored<'_>) -> bool {
 fn replaces(state: &State, task: &Task, old: &Task) -> bool {
     (&task.service_id, task.slot) == (&old.service_id, old.slot)
         && (task.slot != 0 || task.node_id == old.node_id)
-        && task.work.is_none()
+        && !task.is_in_run()
         && task.created_at > old.created_at
         // The two versions of a staged update run side by side.
         && state.service(&task.service_id).is_some_and(|service| service.staged_update.is_none())

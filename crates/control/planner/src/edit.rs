@@ -7,8 +7,7 @@ use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, ServiceId, TaskId
 use gantry_model::job::is_transient;
 use gantry_model::service::{
     FailureAction, JobStatus, NetworkAttachmentConfig, NetworkAttachmentSpec, PortConfig, PublishMode,
-    STOPPED_CONSTRAINT, Service, ServiceSpec, StagedUpdate, TaskRuntime, TaskSpec, UpdateState, UpdateStatus,
-    Version,
+    Service, ServiceSpec, StagedUpdate, TaskRuntime, TaskSpec, UpdateState, UpdateStatus, Version,
 };
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
@@ -168,7 +167,7 @@ pub fn service_rolled_back(
             // The previous spec keeps the replica count for the next start.
             back.spec.mode = service.spec.mode;
             if !back.spec.is_stopped() {
-                back.spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned());
+                back.spec.task_template.placement.is_stopped = true;
             }
             return Ok(back);
         }

@@ -37,7 +37,7 @@ pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, Arc<JobSpec>), Va
         ValidationError::NotFound { name, .. } => ValidationError::NotFound { kind: "job", name },
         other => other,
     })?;
-    let spec = state.labels(&service.id).job.clone().ok_or_else(|| {
+    let spec = state.settings(&service.id).job.clone().ok_or_else(|| {
         ValidationError::Precondition(format!("service {} is not a job", service.spec.name))
     })?;
     Ok((service, spec.map_err(|error| ValidationError::Spec(error.to_string()))?))

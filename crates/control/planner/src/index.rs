@@ -7,11 +7,11 @@ pub use accounts::Accounts;
 pub(crate) use accounts::yields;
 pub use names::Names;
 
-use crate::labels::ParsedLabels;
 use crate::number_set::NumberSet;
 use crate::object::ClusterNetwork;
 use crate::radix::Radix;
 use crate::resource::{StoredResource, Typed};
+use crate::settings::ServiceSettings;
 use crate::subnet::{AddressSet, address_of};
 use crate::table::{Handle, Keyed, Table, TableBuilder};
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
@@ -270,7 +270,7 @@ pub struct Indexes {
     /// Services by their stack label.
     pub by_stack: Table<StackServices>,
     /// Parsed labels, by service handle. Services without any of these labels have no entry.
-    pub labels: Radix<ParsedLabels>,
+    pub labels: Radix<ServiceSettings>,
     /// Handles of the services whose labels do not parse.
     pub invalid_labels: NumberSet,
     /// Handles of the services that have affinity or anti-affinity rules.
@@ -429,7 +429,11 @@ impl Indexes {
         // Comparing labels is not enough: the parsers also read the mode, constraints and resource limits.
         let is_same_spec = old.zip(new).is_some_and(|(old, new)| old.spec == new.spec);
         if !is_same_spec && let Some(service) = new.or(old) {
-            self.service_labels(handle, &service.id, new.and_then(|new| ParsedLabels::parse(&new.spec)));
+            self.service_labels(
+                handle,
+                &service.id,
+                new.and_then(|new| ServiceSettings::parse_shared(&new.spec)),
+            );
         }
         if let Some(old) = old {
             if new.is_none_or(|new| new.spec.name != old.spec.name) {
@@ -493,7 +497,7 @@ impl Indexes {
     }
 
     /// Replaces a service's parsed labels and updates the derived indexes.
-    fn service_labels(&mut self, handle: Handle, id: &ServiceId, new: Option<Arc<ParsedLabels>>) {
+    fn service_labels(&mut self, handle: Handle, id: &ServiceId, new: Option<Arc<ServiceSettings>>) {
         let old = match &new {
             Some(new) => self.labels.set(handle, Arc::clone(new)),
             None => self.labels.take(handle),
@@ -501,10 +505,10 @@ impl Indexes {
         let (old, new) = (old.as_deref(), new.as_deref());
         move_between(&mut self.invalid_labels, handle, old, new, |labels| labels.error().is_some());
         move_between(&mut self.with_affinity, handle, old, new, |labels| labels.affinity.is_some());
-        for leader in old.into_iter().flat_map(ParsedLabels::dependencies) {
+        for leader in old.into_iter().flat_map(ServiceSettings::dependencies) {
             self.followers.remove(&leader.job, id);
         }
-        for leader in new.into_iter().flat_map(ParsedLabels::dependencies) {
+        for leader in new.into_iter().flat_map(ServiceSettings::dependencies) {
             self.followers.insert(&leader.job, id);
         }
     }
@@ -672,7 +676,7 @@ impl IndexesBuilder {
         index: u64,
         handle: Handle,
         service: &Service,
-        labels: Option<Arc<ParsedLabels>>,
+        labels: Option<Arc<ServiceSettings>>,
     ) {
         let key = service.id.as_str().to_owned();
         self.groups.push(Arc::new(TaskGroup { key, touched: index, ..TaskGroup::default() }));

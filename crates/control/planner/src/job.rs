@@ -60,7 +60,7 @@ pub(crate) fn scheduler_of(spec: &ServiceSpec) -> Option<&str> {
 
 /// Advances a service's runs if it is a job.
 pub(crate) fn reconcile(draft: &mut Draft<'_>, service: &Service) {
-    let job = match &draft.state.labels(&service.id).job {
+    let job = match &draft.state.settings(&service.id).job {
         Some(Ok(spec)) => Job { service, spec: Arc::clone(spec) },
         // Keep the record and runs, so the job resumes once its labels are fixed.
         Some(Err(_)) => return,
@@ -100,7 +100,7 @@ pub(crate) fn forget(draft: &mut Draft<'_>, id: &ServiceId) {
 impl<'s> Job<'s> {
     /// Returns the job that `service` defines, or `None` if it is not a job or its labels are invalid.
     fn from_service(state: &State, service: &'s Service) -> Option<Self> {
-        Some(Self { service, spec: Arc::clone(state.labels(&service.id).valid_job()?) })
+        Some(Self { service, spec: Arc::clone(state.settings(&service.id).valid_job()?) })
     }
 
     fn record(&self, state: &State) -> JobRecord {

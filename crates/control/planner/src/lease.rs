@@ -88,7 +88,7 @@ pub(crate) fn after_restore(restored: &State, present: &State) -> Vec<Task> {
     let (mut ended, mut started) = (only_in(restored, present), only_in(present, restored));
     // Another restore may follow, of a backup in which their service is exclusive.
     let is_unknown = |task: &&Arc<Task>| {
-        let is_replica = !task.service_id.is_empty() && !task.borrows_container();
+        let is_replica = !task.is_attachment() && !task.borrows_container();
         is_replica && holds_resources(task) && !is_exclusive(task) && restored.task(&task.id).is_none()
     };
     started.extend(present.tasks().iter().filter(is_unknown).map(|task| Task::clone(task)));
@@ -104,7 +104,7 @@ pub(crate) fn after_restore(restored: &State, present: &State) -> Vec<Task> {
     }
     // These were allowed to start when their slot was empty, which it may no longer be.
     let pending =
-        restored.unplaced().filter(|task| task.spec.singleton && task.work.is_none() && is_live(task));
+        restored.unplaced().filter(|task| task.spec.singleton && !task.is_in_run() && is_live(task));
     let pending = pending.map(|task| Task { desired_state: TaskState::Ready, ..Task::clone(task) });
     pending.chain(ended).chain(started).collect()
 }
@@ -119,8 +119,7 @@ pub(crate) fn predecessor(state: &State, task: &Task) -> Option<String> {
         // The old task may have no lease, and no user has confirmed that its node is off.
         true => task.spec.singleton || [0, task.slot].contains(&old.slot),
         false => {
-            task.spec.singleton
-                && (old.service_id != task.service_id || old.work.is_some() || task.work.is_some())
+            task.spec.singleton && (old.service_id != task.service_id || old.is_in_run() || task.is_in_run())
         }
     };
     let old = leaving.find(|old| old.service_name == task.service_name && is_in_the_way(old))?;

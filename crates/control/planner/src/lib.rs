@@ -7,7 +7,7 @@
 //!
 //! # Modules
 //!
-//! - State: [`object`], [`change`], [`state`], [`index`], [`labels`] and [`init`].
+//! - State: [`object`], [`change`], [`state`], [`index`], [`settings`] and [`init`].
 //! - Data structures: [`table`], [`radix`], [`number_set`] and [`subnet`].
 //! - Client requests: [`find`], [`validate`], [`reserved_ports`], [`edit`], [`write`](mod@write) and
 //!   [`error`].
@@ -73,7 +73,6 @@ pub mod index;
 pub mod init;
 pub mod job;
 pub mod kinds;
-pub mod labels;
 pub mod lease;
 pub mod live_migration;
 pub mod maintenance;
@@ -100,6 +99,7 @@ pub mod resource;
 pub mod revocation;
 pub mod schedule;
 mod scheduler;
+pub mod settings;
 pub mod silence;
 mod staging;
 pub mod state;

@@ -100,7 +100,7 @@ fn obstacle(state: &State, service: &Service, task: &Task) -> Option<String> {
         other.slot == task.slot && other.id != task.id && is_live(other) && !arrives(other)
     };
     let reason = match () {
-        () if state.labels(&service.id).function.is_some() => "a function has no state to migrate",
+        () if state.settings(&service.id).function.is_some() => "a function has no state to migrate",
         () if !is_live(task) || task.status.state != TaskState::Running => "it is not running",
         () if state.tasks_of_service(&service.id).any(is_rival) => "it is being replaced",
         () => return None,

@@ -67,7 +67,7 @@ pub fn budget_obstacle(state: &State, service: &Service, slot: u64) -> Option<St
     if !ready.contains_key(&slot) {
         return None;
     }
-    let budget = state.labels(&service.id).valid_stateful().map_or(1, |spec| spec.max_unavailable);
+    let budget = state.settings(&service.id).valid_stateful().map_or(1, |spec| spec.max_unavailable);
     let others = slots(state, service).into_iter().filter(|slot| !ready.contains_key(slot));
     let unavailable: Vec<String> = others.map(|slot| name(service, slot)).collect();
     (unavailable.len() >= budget as usize).then(|| {
@@ -100,7 +100,7 @@ pub(crate) fn info(
     let ready = ready(state, service);
     let is_first = member.start_reason == StartReason::Bootstrap;
     let external =
-        state.labels(&service.id).valid_stateful().map(|spec| spec.seeds.clone()).unwrap_or_default();
+        state.settings(&service.id).valid_stateful().map(|spec| spec.seeds.clone()).unwrap_or_default();
     // A Cassandra node that is its own seed does not fetch its data from the others.
     let mut seeds: Vec<&Member> =
         service.members.iter().filter(|it| is_first || it.slot != member.slot).collect();

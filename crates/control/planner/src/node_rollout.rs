@@ -181,7 +181,7 @@ fn remaining_task(state: &State, node: &Node) -> Option<String> {
     if node.maintenance.is_none() {
         return Some("draining".to_owned());
     }
-    let tasks = state.tasks_of_node(&node.id).filter(|it| !it.service_id.is_empty() && holds_resources(it));
+    let tasks = state.tasks_of_node(&node.id).filter(|it| !it.is_attachment() && holds_resources(it));
     let task = tasks.min_by_key(|task| &task.id)?;
     let service = state.service(&task.service_id);
     let budget =
@@ -190,7 +190,7 @@ fn remaining_task(state: &State, node: &Node) -> Option<String> {
 }
 
 fn healthy_tasks(state: &State, node: &Node) -> BTreeMap<ServiceId, u64> {
-    let tasks = state.tasks_of_node(&node.id).filter(|task| serves(state, task) && task.work.is_none());
+    let tasks = state.tasks_of_node(&node.id).filter(|task| serves(state, task) && !task.is_in_run());
     let services = tasks.filter_map(|task| state.service(&task.service_id));
     let services = services.filter(|service| !service.spec.mode.is_job());
     services.map(|service| (service.id.clone(), service_status(state, service).running_tasks)).collect()
@@ -210,7 +210,8 @@ fn degraded_service(state: &State, node: &Node, progress: &NodeProgress, now: Ti
         let tasks = state.tasks_of_service(id).filter(|task| serves(state, task) && is_proven(task));
         let mut tasks = tasks.filter(|task| !service.is_candidate(task));
         let is_degraded = if service.spec.mode == ServiceMode::Global {
-            let constraints = Constraints::parse(&service.spec.task_template.placement.constraints).ok()?;
+            let constraints =
+                Constraints::parse(&service.spec.task_template.placement.effective_constraints()).ok()?;
             eligibility(node, service, &constraints) == Eligibility::Open
                 && !tasks.any(|task| task.node_id == node.id)
         } else {

@@ -37,11 +37,12 @@ pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
     }
     crate::live_migration::reconcile(draft, &service.id);
     // Validation rejects invalid constraints. If one was stored anyway, no node can match it.
-    let Ok(constraints) = Constraints::parse(&service.spec.task_template.placement.constraints) else {
+    let Ok(constraints) = Constraints::parse(&service.spec.task_template.placement.effective_constraints())
+    else {
         return;
     };
     match service.spec.mode {
-        _ if draft.state.labels(&service.id).stateful.is_some() => stateful::stateful(draft, service),
+        _ if draft.state.settings(&service.id).stateful.is_some() => stateful::stateful(draft, service),
         ServiceMode::Replicated { replicas } => {
             let replicas = service.replicas().unwrap_or(replicas);
             match service.staged_update.as_deref().filter(|_| !service.spec.is_stopped()) {

@@ -255,7 +255,7 @@ impl PlanCache {
         nodes.sort_unstable();
         nodes.dedup();
         for task in nodes.into_iter().flat_map(|node| state.tasks_of_node(node)) {
-            if !task.service_id.is_empty() && !due.contains(&task.service_id) {
+            if !task.is_attachment() && !due.contains(&task.service_id) {
                 due.insert(task.service_id.clone());
             }
         }

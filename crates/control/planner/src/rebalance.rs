@@ -122,8 +122,7 @@ fn obstacle(state: &State, service: &Service) -> Option<String> {
         return Some(obstacle.to_string());
     }
     let (spec, counts) = (&service.spec, service_status(state, service));
-    let containers = state.persistent_services().flat_map(|it| &it.spec.task_template.container_spec);
-    let mut companions = containers.flat_map(|it| &it.host).flat_map(|host| host.companions());
+    let mut companions = state.persistent_services().flat_map(|it| it.spec.task_template.companions());
     let reason = if companions.any(|name| name == spec.name) {
         "another service must run next to it"
     } else if service.is_updating()

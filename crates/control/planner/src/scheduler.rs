@@ -90,7 +90,7 @@ pub fn schedule(draft: &mut Draft<'_>) {
     }
     let mut field = NodeCache::new(draft);
     let members: Vec<_> =
-        groups.extract_if(.., |((id, _), _)| draft.state.labels(id).stateful.is_some()).collect();
+        groups.extract_if(.., |((id, _), _)| draft.state.settings(id).stateful.is_some()).collect();
     for ((service, _), group) in members {
         member::place_members(draft, &mut field, &service, group);
     }
@@ -123,7 +123,7 @@ fn serve(
             .for_each(|task| place_bound(draft, field, service, &[*task]));
     }
     let first = group.first(draft);
-    let is_job = first.is_some_and(|task| task.work.is_some());
+    let is_job = first.is_some_and(|task| task.is_in_run());
     if let Some(reason) =
         first.and_then(|task| predecessor(&draft.state, task).or_else(|| claims.hold_back(task)))
     {

@@ -1,6 +1,6 @@
 //! Decides which updates are staged (blue-green or canary), and describes the two versions of such an update.
 
-use gantry_model::service::{STOPPED_CONSTRAINT, Service, ServiceSpec, StagedUpdate, TaskSpec};
+use gantry_model::service::{Service, ServiceSpec, StagedUpdate, TaskSpec};
 use gantry_model::update_strategy::{StrategyKind, UpdateStrategy};
 
 /// Returns the strategy of a validated spec.
@@ -14,7 +14,7 @@ pub fn needs_promotion(stable: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     let version = |spec: &ServiceSpec| {
         let networks = spec.effective_networks().to_vec();
         let mut template = TaskSpec { force_update: 0, networks, ..spec.task_template.clone() };
-        template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+        template.placement.is_stopped = false;
         template.container_spec.iter_mut().for_each(|container| container.pull_auth = None);
         template
     };

@@ -10,10 +10,10 @@ pub use snapshot::{Part, Reader};
 use crate::change::{Change, ChangeError, Precondition, RejectedBatch};
 use crate::error::ValidationError;
 use crate::index::{Addresses, Indexes, NodeLoad};
-use crate::labels::{NO_LABELS, ParsedLabels};
 use crate::number_set::NumberSet;
 use crate::object::{ClusterNetwork, ClusterRecord, Object, ObjectRef, Revocation};
 use crate::resource::{Resources, StoredResource};
+use crate::settings::{NO_SETTINGS, ServiceSettings};
 use crate::subnet::AddressSet;
 use crate::table::{Handle, Table};
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
@@ -149,16 +149,16 @@ impl State {
         self.services.listed(self.indexes.by_stack.get(name).map(|stack| &stack.services))
     }
 
-    /// Returns a service's parsed labels, or empty labels if the service does not exist.
-    pub fn labels(&self, id: &ServiceId) -> &ParsedLabels {
+    /// Returns a service's settings, which are empty if the service does not exist.
+    pub fn settings(&self, id: &ServiceId) -> &ServiceSettings {
         let labels = self.services.handle(id.as_str()).and_then(|handle| self.indexes.labels.get(handle));
-        labels.map_or(&NO_LABELS, Arc::as_ref)
+        labels.map_or(&NO_SETTINGS, Arc::as_ref)
     }
 
     /// Returns the services whose labels do not parse, each with its first error.
-    pub fn invalid_labels(&self) -> impl Iterator<Item = (&Arc<Service>, &crate::labels::ParseError)> {
+    pub fn invalid_labels(&self) -> impl Iterator<Item = (&Arc<Service>, &crate::settings::ParseError)> {
         let services = self.services.listed(Some(&self.indexes.invalid_labels));
-        services.filter_map(|service| Some((service, self.labels(&service.id).error()?)))
+        services.filter_map(|service| Some((service, self.settings(&service.id).error()?)))
     }
 
     /// Returns all job records.

@@ -301,7 +301,7 @@ fn images(state: &State, names: &BTreeSet<String>) -> Users {
     let (mut found, mut seen) = (Users::new(), HashSet::new());
     for referrer in referrers(state) {
         let Some(container) = &referrer.spec.task_template.container_spec else { continue };
-        let plans = referrer.service().and_then(|service| state.labels(&service.id).valid_plans());
+        let plans = referrer.service().and_then(|service| state.settings(&service.id).valid_plans());
         let of_plans = plans.into_iter().flat_map(|plans| plans.images()).map(String::as_str);
         let images = container.images().chain(of_plans).filter(|image| seen.insert(*image));
         for name in images.flat_map(forms).filter(|name| names.contains(name)) {

@@ -182,7 +182,7 @@ fn needs(state: &State, task: &Task) -> Vec<Need> {
 fn mounted(state: &State, task: &Task) -> Vec<Need> {
     // A task without a service ID is a placeholder for a service that does not exist yet.
     let service = state.service(&task.service_id);
-    let is_orphan = service.is_none() && !task.service_id.is_empty();
+    let is_orphan = service.is_none() && !task.is_attachment();
     let has_mounts =
         !task.spec.mounts().is_empty() || service.is_some_and(|it| !it.anonymous_volumes.is_empty());
     if task.slot == 0 || is_orphan || !has_mounts {
@@ -298,7 +298,7 @@ fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
 
 /// Returns the nodes that meet a task's constraints and are not reserved for another owner.
 fn eligible<'s>(state: &'s State, task: &Task) -> impl Iterator<Item = &'s Arc<Node>> {
-    let constraints = Constraints::parse(&task.spec.placement.constraints).ok();
+    let constraints = Constraints::parse(&task.spec.placement.effective_constraints()).ok();
     let is_eligible = move |node: &&Arc<Node>| {
         node.is_for(&task.spec.owner) && constraints.as_ref().is_some_and(|all| all.met_by(node))
     };

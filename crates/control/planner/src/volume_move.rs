@@ -54,7 +54,7 @@ use gantry_model::volume_move::{MoveEvent, MovePhase, MoveReport, MovedVolume};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
 use gantry_resources::{RawResource, Resource as _};
-use group::{follows, is_job, mounts};
+use group::{follows, mounts};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -398,7 +398,7 @@ fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> 
     let users = users(&draft.state, status);
     // Let running jobs finish first: their work cannot be resumed, and they may need the services.
     let (state, mut obstacle) = (&draft.state, None);
-    if !users.iter().any(|task| is_job(task) && wanted(task)) {
+    if !users.iter().any(|task| task.is_job() && wanted(task)) {
         for task in users.iter().filter(|task| wanted(task)) {
             match stop_obstacle(&draft.state, task) {
                 Some(reason) => obstacle = obstacle.or(Some(reason)),
@@ -406,7 +406,7 @@ fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> 
             }
         }
     } else if let Some(held) =
-        state.unplaced().find(|task| !is_job(task) && mounts(state, task, &status.records))
+        state.unplaced().find(|task| !task.is_job() && mounts(state, task, &status.records))
     {
         return abort(
             state,
@@ -453,7 +453,7 @@ fn after_start(state: &State, item: Move<'_>, is_late: bool) -> Option<Next> {
             || task.status.state.is_terminal() && task.ended_at < item.metadata.updated_at;
         !matches!(task.status.state, TaskState::Running | TaskState::Complete)
             && !is_over
-            && task.work.is_none()
+            && !task.is_in_run()
             && (mounts(state, task, &status.records) || follows(task, &status.services))
     };
     let services = status.services.iter().filter_map(|name| state.service_named(name));

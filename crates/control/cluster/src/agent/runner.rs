@@ -339,13 +339,13 @@ impl Driver {
     /// Returns whether the task may be receiving traffic.
     fn serves(&self, id: &TaskId) -> bool {
         let running = self.reports.get(id).is_some_and(|status| status.state == TaskState::Running);
-        running && self.task.work.is_none() && !self.task.networks_attachments.is_empty()
+        running && !self.task.is_in_run() && !self.task.networks_attachments.is_empty()
     }
 
     async fn report(&self, id: &TaskId, state: TaskState, message: &str) {
         // Each report costs a replicated log entry. Skip the early states of runs: nothing depends on them,
         // and there can be a million runs per day.
-        if self.task.work.is_some() && state < TaskState::Running {
+        if self.task.is_in_run() && state < TaskState::Running {
             return;
         }
         let container_status =

@@ -219,7 +219,7 @@ async fn write(term: &Term, changes: Vec<Change>) -> Result<(), ProposeError> {
 fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
     let (mut batches, mut count) = (vec![Vec::new()], 0);
     for change in changes {
-        let can_wait = matches!(&change, Change::Put { object: Object::Task(task), expect: Precondition::Absent } if task.work.is_none() && task.operation.is_none());
+        let can_wait = matches!(&change, Change::Put { object: Object::Task(task), expect: Precondition::Absent } if !task.is_in_run() && task.operation.is_none());
         let place = if can_wait { count / MAX_NEW_TASKS } else { 0 };
         count += usize::from(can_wait);
         batches.resize_with(batches.len().max(place + 1), Vec::new);

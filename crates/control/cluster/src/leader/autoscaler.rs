@@ -104,7 +104,7 @@ impl Controller for Autoscalers {
         let scale = |service: &Arc<Service>| {
             let id = service.id.clone();
             let Some(one) = self.services.get_mut(&id) else {
-                let is_unscaled = service.scale.is_some() && state.labels(&id).autoscaling.is_none();
+                let is_unscaled = service.scale.is_some() && state.settings(&id).autoscaling.is_none();
                 return is_unscaled.then_some((id, None));
             };
             let seen = Observation {
@@ -138,7 +138,7 @@ impl Controller for Autoscalers {
 /// Starts, updates or stops tracking a service's autoscaling policy. A service with an invalid policy keeps
 /// its replica count.
 fn track(watched: &mut HashMap<ServiceId, ScaledService>, state: &State, id: &ServiceId) {
-    let Some(policy) = state.labels(id).valid_autoscaling() else {
+    let Some(policy) = state.settings(id).valid_autoscaling() else {
         watched.remove(id);
         return;
     };

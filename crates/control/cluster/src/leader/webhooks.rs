@@ -71,7 +71,7 @@ async fn notify(term: &Term, run: &Run) {
         format!("Run {} of job {} finished with state {}: {}", run.number, run.job, run.state, run.reason);
     let message =
         serde_json::json!({"text": text, "Run": Run { unnotified: false, ..run.clone() }}).to_string();
-    let address = || store.read().labels(&run.job_id).valid_job().map(|job| job.webhook.clone());
+    let address = || store.read().settings(&run.job_id).valid_job().map(|job| job.webhook.clone());
     let is_fresh =
         || run.ended_at.is_some_and(|end| store.now().duration_since(end).unsigned_abs() < MAX_MESSAGE_AGE);
     // Drop old notifications so that they cannot pile up behind a hung webhook. A new leader still tries each

@@ -13,7 +13,7 @@ use crate::resource::Typed;
 use crate::state::State;
 use crate::write::{self, Target};
 use gantry_model::id::{ResourceId, ServiceId};
-use gantry_model::service::{PortConfig, STOPPED_CONSTRAINT, Service, ServiceSpec, UpdateState};
+use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
 use gantry_rbac::record::{RecordType, User};
 use gantry_resources::application::{
     Application, Component, DeploymentState, DeploymentStatus, Failure, Recreate, Stage, Write, service_key,
@@ -185,13 +185,14 @@ impl Step<'_> {
             let is_needed = rollout.follows_change(key) || current.is_some_and(ServiceState::needs_restart);
             if let Some(wanted) = spec.services.get(*key).filter(|_| self.plan.changes.len() < MAX_WRITES) {
                 let needs_start = current.is_some_and(ServiceState::needs_start);
+                let has_companion = wanted.spec.task_template.companions().next().is_some();
                 let force = match wanted.recreate {
                     _ if wanted.spec.is_stopped() => None,
                     Recreate::Always => Some(Force::Recreate),
                     policy if needs_start || policy == Recreate::Restart => Some(Force::Restart),
                     policy if !policy.applies(is_needed) => None,
                     // A rolling update would not spare these any downtime.
-                    _ if has_companion(&wanted.spec) || self.is_stopped(&wanted.spec) => Some(Force::Restart),
+                    _ if has_companion || self.is_stopped(&wanted.spec) => Some(Force::Restart),
                     _ => Some(Force::Recreate),
                 };
                 self.apply_service(key, wanted, force).map_err(|error| refusal(key, &error))?;
@@ -439,20 +440,10 @@ enum Force {
     Recreate,
 }
 
-/// Returns whether a service's containers use the namespaces or volumes of another service's.
-fn has_companion(spec: &ServiceSpec) -> bool {
-    let containers = spec.task_template.container_spec.iter();
-    containers.flat_map(|it| &it.host).any(|host| host.companions().next().is_some())
-}
-
-/// Returns `stored` with the replica count and any [`STOPPED_CONSTRAINT`] taken from `wanted`.
+/// Returns `stored` with the replica count of `wanted`, and stopped if `wanted` is.
 fn scaled(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
     let mut spec = ServiceSpec { mode: wanted.mode, ..stored.clone() };
-    let constraints = &mut spec.task_template.placement.constraints;
-    constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
-    if wanted.task_template.placement.constraints.iter().any(|constraint| constraint == STOPPED_CONSTRAINT) {
-        constraints.push(STOPPED_CONSTRAINT.to_owned());
-    }
+    spec.task_template.placement.is_stopped = wanted.task_template.placement.is_stopped;
     spec
 }
 

@@ -10,7 +10,7 @@ use crate::state::State;
 use crate::{status, usage};
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::ResourceId;
-use gantry_model::service::{STOPPED_CONSTRAINT, Service, ServiceSpec};
+use gantry_model::service::{Service, ServiceSpec};
 use gantry_resources::application::{
     Application, DeploymentState, LABEL_STACK, is_part_of, without_added_labels,
 };
@@ -196,7 +196,7 @@ fn has_outdated_stable_task(state: &State, service: &Service) -> bool {
 fn has_version(state: &State, stored: &ServiceSpec, released: &ServiceSpec) -> bool {
     let [stored, released] = [stored, released].map(|spec| {
         let (networks, mut task_template) = (spec.networks.clone(), spec.task_template.clone());
-        task_template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+        task_template.placement.is_stopped = false;
         ServiceSpec { task_template, networks, ..stored.clone() }
     });
     is_up_to_date(state, &stored, &released)

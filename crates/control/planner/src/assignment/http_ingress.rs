@@ -83,7 +83,7 @@ pub fn follow(services: &mut HttpIngressServices, old: &State, new: &State) -> b
 }
 
 fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressService> {
-    let parsed = state.labels(&service.id);
+    let parsed = state.settings(&service.id);
     let (is_servicesed, is_scaled) =
         (http_ingress::uses_http_ingress(&service.spec), parsed.autoscaling.is_some());
     if !is_servicesed && !is_scaled {

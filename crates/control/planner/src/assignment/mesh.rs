@@ -92,7 +92,7 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
     if tasks.is_empty() {
         tasks = those(&|task| is_fallback(state, task) && split.admits(task));
     }
-    let wakes = state.labels(&service.id).scales_to_zero(&service.spec);
+    let wakes = state.settings(&service.id).scales_to_zero(&service.spec);
     published
         .into_iter()
         .map(|port| IngressPort {

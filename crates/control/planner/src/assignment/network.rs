@@ -356,7 +356,7 @@ fn endpoint_names(state: &State, task: &Task, network: &NetworkId, taken: &HashS
     let shows = task.desired_state <= TaskState::Complete
         && task.status.state >= TaskState::Starting
         && !task.is_stopped_by_user();
-    if !answers(state, &task.node_id) || (!shows && !task.service_id.is_empty()) {
+    if !answers(state, &task.node_id) || (!shows && !task.is_attachment()) {
         return Vec::new();
     }
     if state.service(&task.service_id).is_some_and(|service| service.is_candidate(task)) {
@@ -370,7 +370,7 @@ fn endpoint_names(state: &State, task: &Task, network: &NetworkId, taken: &HashS
     let container = task.status.container_status.iter().flat_map(TaskContainerStatus::names);
     let mut names: Vec<String> = container.filter(|name| !taken.contains(name)).map(str::to_owned).collect();
     names.extend(task.asked_name().filter(|name| !taken.contains(name.as_str())));
-    if task.service_id.is_empty() {
+    if task.is_attachment() {
         let here = task.networks_attachments.iter().filter(|attachment| attachment.network_id == *network);
         names.extend(here.flat_map(|attachment| attachment.aliases.iter().cloned()));
     }
@@ -440,6 +440,6 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
         vips: vips.filter_map(|vip| address_of(&vip.addr)).collect(),
         backends,
         leaving,
-        wakes: state.labels(&service.id).scales_to_zero(&service.spec) && can_wake_through(state, network),
+        wakes: state.settings(&service.id).scales_to_zero(&service.spec) && can_wake_through(state, network),
     })
 }

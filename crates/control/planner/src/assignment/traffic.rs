@@ -5,9 +5,8 @@ use crate::index::wanted;
 use crate::staging::strategy;
 use crate::state::State;
 use crate::status::{is_up_to_date, serves};
-use gantry_model::id::NodeId;
 use gantry_model::service::Service;
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{SlotKey, Task, TaskState};
 use gantry_model::update_strategy::StrategyKind;
 use std::collections::BTreeSet;
 
@@ -18,7 +17,7 @@ pub struct TrafficSplit<'s> {
     pub candidate_weight: u8,
     /// The slots in which a rolling update's new task is serving. The old task stays on standby during the
     /// monitor period. If both served, a page from one version could request its scripts from the other.
-    switched: BTreeSet<(u64, Option<&'s NodeId>)>,
+    switched: BTreeSet<SlotKey>,
 }
 
 impl<'s> TrafficSplit<'s> {
@@ -35,7 +34,7 @@ impl<'s> TrafficSplit<'s> {
             let new = state
                 .tasks_of_service(&service.id)
                 .filter(|task| task.spec_version == service.spec_version && serves(state, task));
-            split.switched = new.map(|task| slot_of(task)).collect();
+            split.switched = new.map(|task| task.slot_key()).collect();
         }
         split
     }
@@ -46,7 +45,7 @@ impl<'s> TrafficSplit<'s> {
         if self.service.is_candidate(task) {
             is_current && self.candidate_weight > 0
         } else {
-            is_current || !self.switched.contains(&slot_of(task)) && !self.is_discarded(task)
+            is_current || !self.switched.contains(&task.slot_key()) && !self.is_discarded(task)
         }
     }
 
@@ -58,8 +57,4 @@ impl<'s> TrafficSplit<'s> {
             && !is_up_to_date(self.service, task)
             && self.service.previous_spec.as_ref().is_none_or(|previous| *task.spec != previous.task_template)
     }
-}
-
-fn slot_of(task: &Task) -> (u64, Option<&NodeId>) {
-    (task.slot, (task.slot == 0).then_some(&task.node_id))
 }

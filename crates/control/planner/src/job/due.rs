@@ -41,7 +41,7 @@ pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, Timetab
 /// without parsing any schedules.
 pub fn invalid_schedules(state: &State) -> impl Iterator<Item = (&Arc<Service>, String)> {
     state.jobs().iter().filter(|record| record.planned.is_none()).filter_map(|record| {
-        let error = timetable(state.labels(&record.id).valid_job()?, record.until).err()?;
+        let error = timetable(state.settings(&record.id).valid_job()?, record.until).err()?;
         Some((state.service(&record.id)?, error.to_string()))
     })
 }

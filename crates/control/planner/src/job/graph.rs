@@ -25,7 +25,7 @@ pub fn followers(state: &State, name: &str) -> Vec<Arc<Service>> {
 }
 
 fn after<'s>(state: &'s State, service: &Service) -> impl Iterator<Item = &'s str> + use<'s> {
-    state.labels(&service.id).dependencies().map(|leader| leader.job.as_str())
+    state.settings(&service.id).dependencies().map(|leader| leader.job.as_str())
 }
 
 /// Returns all jobs that the job `name` depends on, directly or indirectly. Each upstream job maps to the

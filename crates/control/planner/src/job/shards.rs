@@ -45,7 +45,9 @@ pub(super) fn start(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
 
 /// Records finished attempts, starts new ones, and finishes the run when no work remains.
 pub(super) fn advance(draft: &mut Draft<'_>, job: &Job<'_>, mut run: Run) {
-    let Ok(constraints) = Constraints::parse(&job.service.spec.task_template.placement.constraints) else {
+    let Ok(constraints) =
+        Constraints::parse(&job.service.spec.task_template.placement.effective_constraints())
+    else {
         return;
     };
     if job.spec.is_stopped() && run.state == RunState::Running {
@@ -223,7 +225,7 @@ impl RunReconciler<'_, '_> {
         let all = || state.tasks_and_calls(&self.run.job_id);
         let busy: BTreeSet<_> = all().filter_map(|task| Some(&task.call()?.host)).collect();
         let is_free =
-            |task: &&Arc<Task>| task.work.is_none() && serves(state, task) && !busy.contains(&task.id);
+            |task: &&Arc<Task>| !task.is_in_run() && serves(state, task) && !busy.contains(&task.id);
         let mut free: Vec<Arc<Task>> = all().filter(is_free).cloned().collect();
         free.sort_unstable_by(|a, b| (a.slot, &a.id).cmp(&(b.slot, &b.id)));
         free

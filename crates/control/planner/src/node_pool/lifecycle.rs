@@ -238,7 +238,7 @@ fn shrink(state: &State, pool: &mut Pool<'_>, needed_for_images: &BTreeSet<Strin
 }
 
 fn is_drained(state: &State, node: &Node) -> bool {
-    let is_stopping = |task: &Task| !task.service_id.is_empty() && holds_resources(task);
+    let is_stopping = |task: &Task| !task.is_attachment() && holds_resources(task);
     node.availability() == Availability::Drain
         && (is_down(node) || !state.tasks_of_node(&node.id).any(|task| is_stopping(task)))
 }

@@ -46,7 +46,7 @@ impl<'s> Capacity<'s> {
         let mut state = base.clone();
         for handle in base.indexes.unplaced.iter() {
             let Some(task) = base.tasks.at(handle) else { continue };
-            if !task.node_id.is_empty() && task.work.is_some() && task.status.err.is_empty() {
+            if !task.node_id.is_empty() && task.is_in_run() && task.status.err.is_empty() {
                 let placement = Placement { node: &task.node_id, attachments: Vec::new(), now, message: "" };
                 state.place(base.index(), handle, placement);
             }

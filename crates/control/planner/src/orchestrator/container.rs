@@ -20,8 +20,7 @@ pub(super) fn last_user<'t>(slot: impl IntoIterator<Item = &'t Arc<Task>>) -> Op
 
 /// Returns whether another container has taken the place of a task's container for good.
 pub fn is_container_replaced(state: &State, task: &Task) -> bool {
-    let is_in_slot =
-        |other: &&Arc<Task>| other.slot == task.slot && (task.slot > 0 || other.node_id == task.node_id);
+    let is_in_slot = |other: &&Arc<Task>| other.slot_key() == task.slot_key();
     let last = last_user(state.tasks_of_service(&task.service_id).filter(is_in_slot));
     task.desired_state >= TaskState::Remove || last.is_some_and(|it| it.container_id() != task.container_id())
 }

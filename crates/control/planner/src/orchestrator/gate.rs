@@ -1,7 +1,7 @@
 //! Start gates, which hold a prepared task until its predecessor has stopped and its restart delay has
 //! elapsed.
 
-use super::slot::{SlotKey, by_node, by_number, goal};
+use super::slot::goal;
 use super::update::is_in_the_way;
 use crate::draft::Draft;
 use crate::eligibility::is_lost;
@@ -9,7 +9,7 @@ use crate::index::{is_placed, wanted};
 use crate::live_migration::arrives;
 use gantry_model::id::ServiceId;
 use gantry_model::service::Service;
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{SlotKey, Task, TaskState};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ pub fn open_gates(draft: &mut Draft<'_>) {
 /// the other tasks have terminated. A task on a lost node counts as running until the node's lease expires.
 fn clear_slot(draft: &mut Draft<'_>, task: &Task) -> bool {
     let may_run = |other: &&Arc<Task>| {
-        slot_of(other) == slot_of(task)
+        other.slot_key() == task.slot_key()
             && other.desired_state > TaskState::Ready
             && !other.status.state.is_terminal()
     };
@@ -62,14 +62,10 @@ fn leaving(draft: &Draft<'_>, service: &Service) -> StoppingTasks {
     for task in draft.state.tasks_of_service(&service.id) {
         let is_to_go = !wanted(task) || is_in_the_way(service, task);
         if is_placed(task) && !task.status.state.is_terminal() && is_to_go {
-            leaving.entry(slot_of(task)).or_default().push(Arc::clone(task));
+            leaving.entry(task.slot_key()).or_default().push(Arc::clone(task));
         }
     }
     leaving
-}
-
-fn slot_of(task: &Task) -> SlotKey {
-    if task.slot == 0 { by_node(task) } else { by_number(task) }
 }
 
 fn time_has_come(draft: &mut Draft<'_>, task: &Task) -> bool {
@@ -88,7 +84,7 @@ fn time_has_come(draft: &mut Draft<'_>, task: &Task) -> bool {
 fn slot_is_busy(draft: &mut Draft<'_>, task: &Task, leaving: &StoppingTasks) -> bool {
     // Count only older tasks. Otherwise two tasks would wait for each other forever.
     let older = |other: &&Arc<Task>| (&other.created_at, &other.id) < (&task.created_at, &task.id);
-    let others = leaving.get(&slot_of(task)).map(Vec::as_slice).unwrap_or_default();
+    let others = leaving.get(&task.slot_key()).map(Vec::as_slice).unwrap_or_default();
     // Both tasks of a member would run when their node returns.
     let shares_node = |other: &Task| task.member.is_some() && other.node_id == task.node_id;
     others

@@ -1,7 +1,7 @@
 //! Global services: one task on each suitable node.
 
 use super::restart::finishes_in_place;
-use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, fill, reconcile, slots_of};
+use super::slot::{Occupancy, Slot, Start, by_node, fill, reconcile, slots_of};
 use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
@@ -10,7 +10,7 @@ use crate::index::{is_live, wanted};
 use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, Node};
 use gantry_model::service::Service;
-use gantry_model::task::TaskState;
+use gantry_model::task::{SlotKey, TaskState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

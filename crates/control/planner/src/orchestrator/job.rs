@@ -3,13 +3,13 @@
 
 use super::global::{eligibilities, stop_elsewhere};
 use super::restart::stopped_by_managers;
-use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, by_number, fill, reconcile, slots_of};
+use super::slot::{Occupancy, Slot, Start, by_node, by_number, fill, reconcile, slots_of};
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::eligibility::Eligibility;
 use crate::index::{is_live, wanted};
 use gantry_model::service::Service;
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{SlotKey, Task, TaskState};
 use std::collections::BTreeMap;
 
 /// Reconciles a replicated job toward `total` completions, with at most `concurrent` tasks at a time.

@@ -32,7 +32,7 @@ const BACKUP_WAIT_TIMEOUT: Duration = Duration::from_mins(10);
 /// Starts the plans that are due, and advances the running ones.
 pub(super) fn reconcile(draft: &mut Draft<'_>, id: &ServiceId) {
     let Some(stored) = draft.state.service(id).cloned() else { return };
-    let labels = draft.state.labels(id);
+    let labels = draft.state.settings(id);
     let is_invalid = matches!(labels.plans, Some(Err(_))) || matches!(labels.stateful, Some(Err(_)));
     if is_invalid || stored.plans.is_empty() && labels.plans.is_none() && labels.stateful.is_none() {
         return;
@@ -86,7 +86,7 @@ fn position(service: &mut Service, name: &str) -> usize {
 /// Starts the plan that makes a stateful service's members match its spec. A service has one such plan, which
 /// is replaced when the spec changes.
 fn follow_spec(draft: &mut Draft<'_>, service: &mut Service) {
-    let Some(spec) = draft.state.labels(&service.id).valid_stateful().cloned() else { return };
+    let Some(spec) = draft.state.settings(&service.id).valid_stateful().cloned() else { return };
     let index = service.plans.iter().position(|plan| plan.target.is_some());
     let old = index.map(|index| service.plans[index].clone()).filter(Plan::is_unfinished);
     if service.spec.is_stopped() || old.as_ref().is_some_and(|old| old.target == Some(target(service))) {

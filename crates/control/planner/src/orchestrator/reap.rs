@@ -94,7 +94,7 @@ pub fn reap_removed_service(draft: &mut Draft<'_>, service: &ServiceId) {
 
 /// Removes the tasks that a service had before it became a transient job.
 pub fn reap_persistent(draft: &mut Draft<'_>, service: &ServiceId) {
-    remove(draft, service, |task| task.work.is_none());
+    remove(draft, service, |task| !task.is_in_run());
 }
 
 fn remove(draft: &mut Draft<'_>, service: &ServiceId, which: fn(&Task) -> bool) {

@@ -1,13 +1,13 @@
 //! Replicated services: a fixed number of identical slots.
 
-use super::slot::{Occupancy, Slot, SlotKey, Start, by_number, fill, reconcile, slots_of};
+use super::slot::{Occupancy, Slot, Start, by_number, fill, reconcile, slots_of};
 use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::status::is_up_to_date;
 use gantry_model::id::NodeId;
 use gantry_model::service::Service;
-use gantry_model::task::TaskState;
+use gantry_model::task::{SlotKey, TaskState};
 use gantry_resources::footprint::Footprint;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -14,7 +14,7 @@ use crate::volume;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Availability;
 use gantry_model::service::{FailureAction, Service};
-use gantry_model::task::{FirstStart, PendingCause, Task, TaskState};
+use gantry_model::task::{FirstStart, PendingCause, SlotKey, Task, TaskState};
 use gantry_resources::footprint::Footprint;
 use gantry_resources::rebalance::{self, Rebalance};
 use smallvec::SmallVec;
@@ -25,15 +25,6 @@ use std::time::Duration;
 /// If no other node can run the replacement for a task on a drained node, how long the old task keeps
 /// running.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Identifies a slot of a service.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum SlotKey {
-    /// The n-th replica.
-    Replica(u64),
-    /// A global service's slot on a node.
-    Node(NodeId),
-}
 
 /// The tasks in a slot, normally sorted oldest first. The last task is the current task. If an old task kept
 /// running through a failed or reverted update, that task is moved to the end and becomes the current task
@@ -145,7 +136,7 @@ fn group<'t>(
     key: fn(&Task) -> SlotKey,
 ) -> BTreeMap<SlotKey, Slot> {
     let counts =
-        |task: &&Arc<Task>| task.desired_state < TaskState::Remove && task.work.is_none() && !arrives(task);
+        |task: &&Arc<Task>| task.desired_state < TaskState::Remove && !task.is_in_run() && !arrives(task);
     let mut tasks: Vec<_> = tasks.filter(counts).map(|task| (key(task), task)).collect();
     tasks.sort_by(|a, b| a.0.cmp(&b.0));
     let slot = |same: &[(SlotKey, &Arc<Task>)]| {

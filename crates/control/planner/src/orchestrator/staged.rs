@@ -13,7 +13,7 @@
 //! stable task that it will replace. After a promotion or an abort, the rolling update does what is left.
 
 use super::replicated::scale;
-use super::slot::{Occupancy, Slot, SlotKey, Start, by_number, fill, reconcile, slots_of_version};
+use super::slot::{Occupancy, Slot, Start, by_number, fill, reconcile, slots_of_version};
 use super::update::{
     advance_stable, all_recovered, config_of, react_to_failure, set_status, too_many_failures,
 };
@@ -27,7 +27,7 @@ use crate::staging::{current_replicas, needs_promotion, stable_service, strategy
 use crate::state::State;
 use crate::status::serves;
 use gantry_model::service::{FailureAction, Service, StagedUpdate, UpdateConfig, UpdateState};
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{SlotKey, Task, TaskState};
 use gantry_model::update_strategy::StrategyKind;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +64,9 @@ pub fn advance(
     constraints: &Constraints,
 ) {
     let stable = stable_service(service, staged);
-    let Ok(stable_constraints) = Constraints::parse(&stable.spec.task_template.placement.constraints) else {
+    let Ok(stable_constraints) =
+        Constraints::parse(&stable.spec.task_template.placement.effective_constraints())
+    else {
         return;
     };
     // If the service was stopped and started between two plans, the earlier candidate is still running.

@@ -3,7 +3,7 @@
 //!
 //! Unlike a replica, a member is not replaced when its node is lost, because it may still be running there.
 
-use super::slot::{Occupancy, Slot, SlotKey, Start, after_end, by_number, fill, slots_of};
+use super::slot::{Occupancy, Slot, Start, after_end, by_number, fill, slots_of};
 use super::update;
 use crate::draft::Draft;
 use crate::index::{is_live, is_placed, wanted};
@@ -12,7 +12,7 @@ use crate::{member, volume};
 use gantry_model::member::StartReason;
 use gantry_model::plan::{Action, PlanState};
 use gantry_model::service::Service;
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{SlotKey, Task, TaskState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@
 
 use super::container;
 use super::restart::{has_finished, starts_again_after_success, stopped_by_managers};
-use super::slot::{Occupancy, Slot, SlotKey, Start, fill};
+use super::slot::{Occupancy, Slot, Start, fill};
 use crate::allocator::lacks_ingress_address;
 use crate::draft::{Draft, host_ports, template_of};
 use crate::index::{is_live, wanted};
@@ -25,7 +25,7 @@ use gantry_model::container::Mount;
 use gantry_model::service::{
     FailureAction, Lifecycle, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
-use gantry_model::task::{PendingCause, Task, TaskState};
+use gantry_model::task::{PendingCause, SlotKey, Task, TaskState};
 use gantry_resources::application::{Application, LABEL_STACK};
 use gantry_resources::footprint::Footprint;
 use std::collections::BTreeMap;

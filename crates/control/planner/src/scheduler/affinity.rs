@@ -19,7 +19,7 @@ impl Affinity {
     /// Collects the rules of a task's service, and the anti-affinity rules that name it.
     pub fn for_task(state: &State, task: &Task) -> Self {
         let Some(own) = state.service(&task.service_id) else { return Self::default() };
-        let mut rules = state.labels(&own.id).affinity_rules().to_vec();
+        let mut rules = state.settings(&own.id).affinity_rules().to_vec();
         // A rule of another application or owner could otherwise keep this service off every node.
         let is_trusted = |other: &Service| {
             other.id != own.id
@@ -27,7 +27,7 @@ impl Affinity {
                 && other.spec.task_template.owner == own.spec.task_template.owner
         };
         for other in state.services.listed(Some(&state.indexes.with_affinity)).filter(|it| is_trusted(it)) {
-            let theirs = state.labels(&other.id).affinity_rules().iter();
+            let theirs = state.settings(&other.id).affinity_rules().iter();
             let theirs = theirs.filter(|rule| rule.is_anti && rule.service == own.spec.name);
             rules.extend(theirs.map(|rule| Rule { service: other.spec.name.clone(), ..rule.clone() }));
         }

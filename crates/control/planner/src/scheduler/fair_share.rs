@@ -20,7 +20,7 @@ const TURN_SIZE_DIVISOR: usize = 8;
 /// Schedules all groups, services before jobs. `groups` must be sorted by priority.
 pub fn take(draft: &mut Draft<'_>, field: &mut NodeCache, groups: Vec<(ServiceId, Group)>) {
     let waiting: Vec<Vec<Handle>> = groups.iter().map(|(_, group)| group.all().collect()).collect();
-    let is_job = |(_, group): &(ServiceId, Group)| group.first(draft).is_some_and(|task| task.work.is_some());
+    let is_job = |(_, group): &(ServiceId, Group)| group.first(draft).is_some_and(|task| task.is_in_run());
     let (jobs, mut services): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_job);
     // Schedule autoscaled services last, so that they cannot take the quota freed by another service's
     // crashed task.

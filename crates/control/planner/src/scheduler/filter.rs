@@ -130,7 +130,7 @@ impl Requirements {
             affinity: Affinity::for_task(state, task),
             volumes: Demand::for_task(state, task),
             kind: NodeKind {
-                constraints: placement.constraints.clone(),
+                constraints: placement.effective_constraints(),
                 platforms: placement
                     .platforms
                     .iter()
@@ -138,13 +138,13 @@ impl Requirements {
                     .collect(),
                 plugins: plugins(state, task),
                 devices: host_options(task).flat_map(|host| host.resources.device_requests.clone()).collect(),
-                colocation: colocation(task),
+                colocation: task.spec.companions().map(str::to_owned).collect(),
                 encryption: networks(state, task).any(|network| is_encrypted(state, network)),
             },
             nano_cpus: reserved.nano_cpus,
             memory_bytes: reserved.memory_bytes,
             generic: reserved.generic_resources,
-            constraints: Constraints::parse(&placement.constraints).ok(),
+            constraints: Constraints::parse(&placement.effective_constraints()).ok(),
             platforms: placement.platforms.clone(),
             ports: ports.map(|port| (port.protocol, port.published_port)).collect(),
             disk: task.volume_sizes(),
@@ -200,11 +200,6 @@ impl Requirements {
     pub fn has_ports(&self) -> bool {
         !self.ports.is_empty()
     }
-}
-
-/// Returns the names of the services with which the task shares namespaces or volumes.
-fn colocation(task: &Task) -> Vec<String> {
-    host_options(task).flat_map(HostOptions::companions).map(str::to_owned).collect()
 }
 
 fn host_options(task: &Task) -> impl Iterator<Item = &HostOptions> {

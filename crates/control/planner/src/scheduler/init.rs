@@ -32,8 +32,5 @@ pub(super) fn admits(draft: &mut Draft<'_>, handle: Handle) -> bool {
 /// The tasks of a job are independent of each other, so each of them runs all init containers.
 fn needs_init(task: &Task) -> bool {
     let mut containers = task.spec.container_spec.iter().flat_map(|spec| spec.init_containers());
-    containers.any(|init| !init.per_replica)
-        && !task.service_initialized
-        && task.work.is_none()
-        && task.job_iteration.is_none()
+    containers.any(|init| !init.per_replica) && !task.service_initialized && !task.is_job()
 }

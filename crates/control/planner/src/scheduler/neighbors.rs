@@ -10,7 +10,7 @@ use crate::state::State;
 use crate::volume::{bound_node, locate_service};
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
-use gantry_model::service::{HostOptions, ServiceSpec};
+use gantry_model::service::ServiceSpec;
 use gantry_model::task::Task;
 use gantry_resources::application::{Application, LABEL_STACK};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,8 +31,7 @@ pub struct Neighbors {
 fn links(spec: &ServiceSpec) -> impl Iterator<Item = (bool, &str)> {
     let template = &spec.task_template;
     let mounts = template.mounts().iter().filter(|mount| mount.is_node_bound() && !mount.source.is_empty());
-    let options = template.container_spec.iter().filter_map(|container| container.host.as_deref());
-    let services = options.flat_map(HostOptions::companions).chain([spec.name.as_str()]);
+    let services = template.companions().chain([spec.name.as_str()]);
     mounts.map(|mount| (true, mount.source.as_str())).chain(services.map(|name| (false, name)))
 }
 
@@ -40,7 +39,7 @@ impl Neighbors {
     /// Finds the services that must be colocated with a task. Returns `None` if no such service restricts the
     /// task's placement.
     pub fn for_task(state: &State, task: &Task) -> Option<Self> {
-        let stack = task.service_labels.get(LABEL_STACK).filter(|_| task.slot == 1 && task.work.is_none())?;
+        let stack = task.service_labels.get(LABEL_STACK).filter(|_| task.slot == 1 && !task.is_in_run())?;
         // Services are created in dependency order, so some exist only in the application spec so far.
         let planned =
             state.resources().get::<Application>(stack).into_iter().flat_map(|it| it.spec.services.values());
@@ -66,7 +65,7 @@ impl Neighbors {
         let mut volumes = shared.iter().filter(|(is_volume, _)| *is_volume);
         let node = volumes.find_map(|(_, name)| bound_node(state, name).cloned());
         let constraints =
-            neighbors.iter().flat_map(|spec| spec.task_template.placement.constraints.iter().cloned());
+            neighbors.iter().flat_map(|spec| spec.task_template.placement.effective_constraints());
         Some(Self {
             node: node.or_else(|| neighbors.iter().find_map(of_service)),
             constraints: Constraints::parse(&constraints.collect::<Vec<_>>()).ok(),

@@ -160,5 +160,5 @@ impl Claims {
 
 /// Returns whether a task would be retried after preemption.
 fn starts_again(state: &State, task: &Task) -> bool {
-    state.labels(&task.service_id).valid_job().is_some_and(|job| job.failover)
+    state.settings(&task.service_id).valid_job().is_some_and(|job| job.failover)
 }

@@ -5,7 +5,6 @@
 //! per service at a time, plus all slots on unresponsive nodes.
 
 use super::node_cache::NodeCache;
-use super::successor::{Slot, slot_of};
 use super::{PendingStatus, wait};
 use crate::amounts::{Amounts, Resource};
 use crate::draft::Draft;
@@ -13,7 +12,7 @@ use crate::index::{holds_resources, is_live, is_placed};
 use crate::quota::Quota;
 use crate::state::State;
 use crate::table::Handle;
-use gantry_model::task::{PendingCause, Task, TaskState};
+use gantry_model::task::{PendingCause, SlotKey, Task, TaskState};
 use std::collections::BTreeMap;
 
 /// Status message of a task that is waiting for quota.
@@ -31,14 +30,14 @@ pub struct QuotaCheck(Option<QuotaState>);
 struct QuotaState {
     quota: Quota,
     cost: Amounts,
-    /// Slot usage, loaded only when the quota is exhausted.
+    /// SlotKey usage, loaded only when the quota is exhausted.
     slots: Option<Slots>,
 }
 
 /// Quota usage of a service's slots.
 struct Slots {
     /// Each slot's usage, and whether its node is responsive.
-    held: BTreeMap<Slot, (Amounts, bool)>,
+    held: BTreeMap<SlotKey, (Amounts, bool)>,
     /// Whether some slot already has two overlapping tasks.
     is_doubled: bool,
     /// The most recent replacement task that was allowed to overlap with its predecessor. This task might
@@ -64,7 +63,7 @@ impl QuotaCheck {
         let Some((resource, limit)) = terms.quota.exceeded(used, Amounts::default(), cost) else {
             return true;
         };
-        if task.work.is_none() && terms.replaces(&draft.state, handle, task, used) {
+        if !task.is_in_run() && terms.replaces(&draft.state, handle, task, used) {
             return true;
         }
         let stored_limit = i64::try_from(limit).unwrap_or(i64::MAX);
@@ -96,7 +95,7 @@ impl QuotaState {
         let slots = self.slots.get_or_insert_with(|| Slots::for_task(state, task));
         slots.is_doubled |=
             slots.second.take().and_then(|second| state.tasks.at(second)).is_some_and(|t| is_placed(t));
-        let Some(&(old, answers)) = slots.held.get(&slot_of(task)) else { return false };
+        let Some(&(old, answers)) = slots.held.get(&task.slot_key()) else { return false };
         if answers && slots.is_doubled || self.quota.exceeded(used - old, old, self.cost).is_some() {
             return false;
         }
@@ -109,10 +108,10 @@ impl Slots {
     fn for_task(state: &State, task: &Task) -> Self {
         let mut slots = Self { held: BTreeMap::new(), is_doubled: false, second: None };
         for other in state.tasks_of_service(&task.service_id) {
-            if !holds_resources(other) || other.work.is_some() || other.spec.owner != task.spec.owner {
+            if !holds_resources(other) || other.is_in_run() || other.spec.owner != task.spec.owner {
                 continue;
             }
-            let (slot, cost) = (slot_of(other), Amounts::cost(&other.spec));
+            let (slot, cost) = (other.slot_key(), Amounts::cost(&other.spec));
             if !state.indexes.silent.contains(&other.node_id) {
                 slots.is_doubled |= slots.held.insert(slot, (cost, true)).is_some_and(|(_, answers)| answers);
             } else if is_live(other) {

@@ -128,7 +128,7 @@ impl<'r> Picker<'r> {
         field: &NodeCache,
         mut places: Vec<usize>,
     ) -> Option<usize> {
-        places.sort_by_key(|place| self.history.troubled.contains(place));
+        places.sort_by_key(|place| self.is_troubled(*place));
         places.into_iter().find(|place| self.allows(draft, field, *place))
     }
 
@@ -143,7 +143,7 @@ impl<'r> Picker<'r> {
         let others = self.history.tasks[place].saturating_sub(1);
         let mut emptier = (0..field.nodes.len()).filter(|_| others > 0);
         !field.reserve.has(place)
-            && !self.history.troubled.contains(&place)
+            && !self.is_troubled(place)
             && !emptier.any(|it| {
                 self.history.tasks[it] < others && !field.reserve.has(it) && self.allows(draft, field, it)
             })

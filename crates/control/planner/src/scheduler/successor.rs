@@ -14,18 +14,11 @@ use crate::state::State;
 use crate::table::Handle;
 use crate::unallocated::Unallocated;
 use crate::volume;
-use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::id::ServiceId;
 use gantry_model::node::{Availability, Node, NodeState};
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{SlotKey, Task, TaskState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// A slot: its number, and the node if the service is global.
-pub(super) type Slot = (u64, Option<NodeId>);
-
-pub(super) fn slot_of(task: &Task) -> Slot {
-    (task.slot, (task.slot == 0).then(|| task.node_id.clone()))
-}
 
 /// Removes the successors from `group` and assigns each to its predecessor's node, or marks it pending.
 pub(super) fn place_successors(
@@ -43,8 +36,8 @@ pub(super) fn place_successors(
     let runs = |task: &&Arc<Task>| is_live(task) && task.status.state == TaskState::Running;
     let mut running: Vec<&Arc<Task>> = draft.state.tasks_of_service(service).filter(runs).collect();
     running.sort_unstable_by_key(|task| task.created_at);
-    let newest: BTreeMap<Slot, Arc<Task>> =
-        running.into_iter().map(|task| (slot_of(task), Arc::clone(task))).collect();
+    let newest: BTreeMap<SlotKey, Arc<Task>> =
+        running.into_iter().map(|task| (task.slot_key(), Arc::clone(task))).collect();
     for tasks in [&mut group.bound, &mut group.free] {
         tasks.retain(|handle| {
             let Some(successor) = Successor::for_task(&draft.state, *handle, &newest, &needs) else {
@@ -71,11 +64,11 @@ impl Successor {
     fn for_task(
         state: &State,
         handle: Handle,
-        running: &BTreeMap<Slot, Arc<Task>>,
+        running: &BTreeMap<SlotKey, Arc<Task>>,
         needs: &Requirements,
     ) -> Option<Self> {
         let task = state.tasks.at(handle)?;
-        let old = running.get(&slot_of(task))?;
+        let old = running.get(&task.slot_key())?;
         let node = state.node(&old.node_id)?;
         let suits = node.status.state == NodeState::Ready
             && node.availability() != Availability::Drain

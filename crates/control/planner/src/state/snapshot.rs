@@ -2,8 +2,8 @@
 
 use super::State;
 use crate::index::{Indexes, IndexesBuilder};
-use crate::labels::ParsedLabels;
 use crate::object::{ClusterNetwork, ClusterRecord, Object, Revocation};
+use crate::settings::ServiceSettings;
 use crate::table::{Keyed, Table, TableBuilder};
 use gantry_model::job::{JobRecord, Run};
 use gantry_model::node::Node;
@@ -71,12 +71,12 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
 
 /// A service and its parsed labels. Parsing during deserialization spreads the work across the snapshot
 /// reader threads.
-struct ParsedService(Arc<Service>, Option<Arc<ParsedLabels>>);
+struct ParsedService(Arc<Service>, Option<Arc<ServiceSettings>>);
 
 impl<'de> Deserialize<'de> for ParsedService {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let Shared(service) = Shared::<Service>::deserialize(from)?;
-        let labels = ParsedLabels::parse(&service.spec);
+        let labels = ServiceSettings::parse_shared(&service.spec);
         Ok(Self(service, labels))
     }
 }

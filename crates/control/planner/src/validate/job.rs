@@ -2,10 +2,11 @@
 
 use super::{ValidationError, spec};
 use crate::job::{TimetableError, find_cycle, leaders, timetable};
+use crate::settings::ServiceSettings;
 use crate::state::State;
 use gantry_model::job::{self, JobSpec, Overlap, PREFIX, ResidentTrigger, SINGLETON_LABEL};
 use gantry_model::service::{PublishMode, Service, ServiceSpec, UpdateOrder};
-use gantry_model::{duration, function, http_ingress};
+use gantry_model::{duration, http_ingress};
 use jiff::Timestamp;
 
 /// Maximum number of attempts per run, across all shards.
@@ -15,14 +16,18 @@ const MAX_ATTEMPTS: usize = 10_000;
 const MAX_OVERLAPPING_RUNS: u32 = 30;
 
 /// Validates job and singleton labels, and copies the values that nodes need into the task template.
-pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), ValidationError> {
+pub(super) fn check(
+    state: &State,
+    wanted: &mut ServiceSpec,
+    settings: &ServiceSettings,
+) -> Result<(), ValidationError> {
     wanted.task_template.singleton = job::is_singleton(wanted).or_else(spec)?;
     let mut configs = wanted.update_config.iter().chain(&wanted.rollback_config);
     if wanted.task_template.singleton && configs.any(|config| config.order() == UpdateOrder::StartFirst) {
         return spec(format!("label {SINGLETON_LABEL}: a singleton cannot use update order start-first"));
     }
-    let Some(job) = JobSpec::from_service(wanted).or_else(spec)? else { return Ok(()) };
-    if let Some(way) = find_cycle(&wanted.name, &leaders(state, &wanted.name, &job)) {
+    let Some(job) = settings.valid_job() else { return Ok(()) };
+    if let Some(way) = find_cycle(&wanted.name, &leaders(state, &wanted.name, job)) {
         return spec(format!("label {PREFIX}after: dependency cycle: {}", way.join(" after ")));
     }
     if job.singleton && job.overlap == Overlap::Allow {
@@ -34,7 +39,7 @@ pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Valid
              1), must be at most {MAX_ATTEMPTS}"
         ));
     }
-    check_kind(wanted, &job)?;
+    check_kind(wanted, settings, job)?;
     if let Some(container) = &mut wanted.task_template.container_spec {
         container.open_stdin |= job.resident == Some(ResidentTrigger::Stdin);
     }
@@ -42,12 +47,14 @@ pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Valid
 }
 
 /// Rejects settings that are incompatible with the job's kind, transient or resident.
-fn check_kind(wanted: &ServiceSpec, job: &JobSpec) -> Result<(), ValidationError> {
+fn check_kind(
+    wanted: &ServiceSpec,
+    settings: &ServiceSettings,
+    job: &JobSpec,
+) -> Result<(), ValidationError> {
     let is_meshed = wanted.ports().iter().any(|port| port.publish_mode == PublishMode::Ingress);
     match job.resident {
-        _ if http_ingress::is_scaled(wanted)
-            || http_ingress::all_labels(wanted).any(|(key, _)| function::is_label(key)) =>
-        {
+        _ if settings.autoscaling.is_some() || settings.function.is_some() => {
             spec("a job cannot be a function, and a job cannot use autoscaling")
         }
         None if is_meshed || http_ingress::uses_http_ingress(wanted) => spec(format!(
@@ -105,8 +112,8 @@ pub fn job_times(
 }
 
 /// Returns warnings about settings that keep a job from running.
-pub(super) fn warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
-    let Ok(Some(job)) = JobSpec::from_service(wanted) else { return Vec::new() };
+pub(super) fn warnings(state: &State, settings: &ServiceSettings) -> Vec<String> {
+    let Some(job) = settings.valid_job() else { return Vec::new() };
     let absent = job.after.iter().filter(|leader| crate::job::is_absent(state, &leader.job));
     let absent = absent.map(|leader| format!("label {PREFIX}after: job {} does not exist yet", leader.job));
     absent.chain(job.is_stopped().then(|| "a job with 0 replicas does not run".to_owned())).collect()

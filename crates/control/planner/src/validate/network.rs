@@ -257,7 +257,7 @@ pub fn network_remove(state: &State, network: &ClusterNetwork) -> Result<(), Val
         )));
     }
     // As in Docker, stopping tasks do not keep the network in use. Neither do tasks of a removed service.
-    let wanted = |task: &Task| task.service_id.is_empty() || state.service(&task.service_id).is_some();
+    let wanted = |task: &Task| task.is_attachment() || state.service(&task.service_id).is_some();
     let member = state.members_of(id).find(|task| is_live(task) && wanted(task));
     match member {
         Some(task) => {

@@ -4,12 +4,12 @@ use super::{ValidationError, check_dns_name, handover, job, spec, stateful, upda
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::{Constraints, is_spread};
 use crate::encryption::can_wake_through;
+use crate::settings::ServiceSettings;
 use crate::state::State;
 use crate::volume;
 use crate::{find, index, reserved_ports, team};
 use gantry_model::cluster_volume::GROUP_PREFIX;
 use gantry_model::container::{Mount, VolumeOptions};
-use gantry_model::function::Function;
 use gantry_model::reference::Reference;
 use gantry_model::service::UpdateOrder;
 use gantry_model::service::{
@@ -68,15 +68,16 @@ fn check_spec(
     check_dns_name(&wanted.name)?;
     check_name_is_free(state, &wanted, existing)?;
     check_mode(wanted.mode)?;
-    check_labels(&wanted)?;
-    job::check(state, &mut wanted)?;
+    let settings = ServiceSettings::parse(&wanted);
+    settings.error().map_or(Ok(()), spec)?;
+    job::check(state, &mut wanted, &settings)?;
     crate::qos_class::resolve(state, &mut wanted)?;
     wanted.task_template.owner = named_owner(&wanted).or_else(spec)?;
     let function =
-        Function::from_spec(&wanted).ok().flatten().filter(|_| !wanted.task_template.owner.is_empty());
+        settings.function.iter().flatten().next().filter(|_| !wanted.task_template.owner.is_empty());
     let calls = function.map_or(0, |function| function.at_once + function.warm);
     wanted.task_template.calls = u16::try_from(calls).unwrap_or(u16::MAX);
-    handover::check(&mut wanted)?;
+    handover::check(&mut wanted, &settings)?;
     if let Some(value) =
         wanted.labels.get(PIN_LABEL).filter(|value| !matches!(value.as_str(), "true" | "false"))
     {
@@ -84,7 +85,7 @@ fn check_spec(
     }
     wanted.task_template.lifecycle =
         Lifecycle::from_spec(&wanted).or_else(|error| spec(format!("label {LIFECYCLE_LABEL}: {error}")))?;
-    stateful::check(state, &mut wanted, existing)?;
+    stateful::check(state, &mut wanted, &settings, existing)?;
     // Keep the networks in the field that the client used, top-level or template, because it reads them back
     // from there.
     wanted.networks = wanted.networks.filter(|networks| !networks.is_empty());
@@ -217,14 +218,16 @@ fn check_mesh_reaches(wanted: &ServiceSpec) -> Result<(), ValidationError> {
 ///
 /// # Errors
 ///
-/// Fails if one of its ports is no longer free, its job settings are no longer valid (for
-/// example, they form a dependency cycle), or the owner's quota no longer admits it.
+/// Fails if one of its ports is no longer free, its settings are no longer valid (for
+/// example, its jobs form a dependency cycle), or the owner's quota no longer admits it.
 pub fn returned_spec(
     state: &State,
     previous: &ServiceSpec,
     service: &Service,
 ) -> Result<(), ValidationError> {
-    job::check(state, &mut previous.clone())?;
+    let settings = ServiceSettings::parse(previous);
+    settings.error().map_or(Ok(()), spec)?;
+    job::check(state, &mut previous.clone(), &settings)?;
     team::admit(state, previous, Some(service))?;
     check_ports_are_free(state, previous, Some(service))
 }
@@ -242,12 +245,6 @@ fn check_name_is_free(
         return Err(ValidationError::NameConflict { kind: "service", name: wanted.name.clone() });
     }
     Ok(())
-}
-
-/// Validates the autoscaling and function labels.
-fn check_labels(wanted: &ServiceSpec) -> Result<(), ValidationError> {
-    crate::autoscaler::Policy::from_spec(wanted).map(drop).or_else(spec)?;
-    Function::from_spec(wanted).map(drop).or_else(spec)
 }
 
 fn check_mode(mode: ServiceMode) -> Result<(), ValidationError> {
@@ -400,6 +397,7 @@ fn check_restart(template: &TaskSpec) -> Result<(), ValidationError> {
 
 /// Returns warnings about ineffective or risky settings in a validated spec.
 pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
+    let settings = ServiceSettings::parse(wanted);
     let preferences = &wanted.task_template.placement.preferences;
     let descriptors = preferences.iter().map(|preference| {
         preference.spread.as_ref().map(|spread| spread.spread_descriptor.as_str()).unwrap_or_default()
@@ -407,7 +405,9 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     let preferences = descriptors.filter(|descriptor| !is_spread(descriptor)).map(|descriptor| {
         format!("placement preference {descriptor:?} has no effect: tasks can only be spread by node.labels.* or engine.labels.*")
     });
-    let networks = unanswered_ports(state, wanted).into_iter().chain(wake_warning(state, wanted));
+    let networks = unanswered_ports(state, wanted)
+        .into_iter()
+        .chain(wake_warning(state, wanted).filter(|_| settings.scales_to_zero(wanted)));
     let others = networks.chain(team::warnings(state, wanted));
     let data = data_warning(wanted).into_iter().chain(volume::change::sharing_warning(state, wanted));
     preferences
@@ -415,14 +415,13 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
         .chain(data)
         .chain(fencing_warning(wanted))
         .chain(volume::local_path::warning(state, wanted))
-        .chain(job::warnings(state, wanted))
-        .chain(stateful::warnings(state, wanted))
+        .chain(job::warnings(state, &settings))
+        .chain(stateful::warnings(state, wanted, &settings))
         .collect()
 }
 
-/// Warns if the service scales to zero, but connections on one of its networks cannot wake it.
+/// Warns if connections on one of its networks cannot wake a service that scales to zero.
 fn wake_warning(state: &State, wanted: &ServiceSpec) -> Option<String> {
-    crate::labels::ParsedLabels::parse(wanted).filter(|labels| labels.scales_to_zero(wanted))?;
     let mut networks = wanted.effective_networks().iter().filter_map(|it| network_of(state, &it.target));
     let name = &networks.find(|network| !can_wake_through(state, network))?.network.spec.name;
     Some(format!(

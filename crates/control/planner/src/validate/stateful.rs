@@ -1,15 +1,14 @@
 //! Validation of stateful services, plans, backups and affinity rules.
 
 use super::{ValidationError, spec};
-use crate::plan_spec::{PlanSpecs, StatefulSpec, timetable};
+use crate::plan_spec::{PlanSpecs, timetable};
+use crate::settings::ServiceSettings;
+use crate::staging;
 use crate::state::State;
-use crate::{affinity, staging};
 use gantry_model::container::Mount;
-use gantry_model::function::Function;
-use gantry_model::http_ingress::is_scaled;
+use gantry_model::member;
 use gantry_model::service::{LIFECYCLE_LABEL, Lifecycle, Service, ServiceMode, ServiceSpec};
 use gantry_model::update_strategy::StrategyKind;
-use gantry_model::{job, member};
 use gantry_resources::backup_config::{self, BackupConfig};
 use gantry_resources::footprint::Footprint;
 use gantry_resources::volume::Volume;
@@ -21,11 +20,10 @@ const MAX_MEMBERS: u64 = 1000;
 pub(super) fn check(
     state: &State,
     wanted: &mut ServiceSpec,
+    settings: &ServiceSettings,
     existing: Option<&Service>,
 ) -> Result<(), ValidationError> {
-    let is_stateful = StatefulSpec::from_spec(wanted).or_else(spec)?.is_some();
-    let plans = PlanSpecs::from_spec(wanted).or_else(spec)?;
-    affinity::rules(wanted).or_else(spec)?;
+    let (is_stateful, plans) = (settings.stateful.is_some(), settings.valid_plans());
     if existing.is_some_and(|existing| existing.spec.is_stateful() != is_stateful) {
         return spec(format!(
             "label {} cannot be added to or removed from an existing service, because members have their own \
@@ -36,7 +34,7 @@ pub(super) fn check(
     if !is_stateful && plans.is_none() {
         return Ok(());
     }
-    if let Some(feature) = conflict(wanted, is_stateful) {
+    if let Some(feature) = conflict(wanted, settings) {
         let subject = if is_stateful { "a stateful service" } else { "a service with plans or backups" };
         return spec(format!("{subject} cannot {feature}"));
     }
@@ -47,20 +45,20 @@ pub(super) fn check(
             wanted.task_template.lifecycle = Lifecycle::Compose;
         }
     }
-    plans.map_or(Ok(()), |plans| check_plans(state, wanted, &plans))
+    plans.map_or(Ok(()), |plans| check_plans(state, wanted, plans))
 }
 
 /// Returns the first feature that would start or stop replicas behind a plan's back.
-fn conflict(wanted: &ServiceSpec, is_stateful: bool) -> Option<&'static str> {
-    let template = &wanted.task_template;
+fn conflict(wanted: &ServiceSpec, settings: &ServiceSettings) -> Option<&'static str> {
+    let (template, is_stateful) = (&wanted.task_template, settings.stateful.is_some());
     let ServiceMode::Replicated { replicas } = wanted.mode else {
         return Some("be global or run to completion");
     };
     let has_address = wanted.effective_networks().iter().any(|network| !network.addresses.is_empty());
     Some(match () {
-        () if job::is_job(wanted) => "be a job",
-        () if matches!(Function::from_spec(wanted), Ok(Some(_))) => "be a function",
-        () if is_scaled(wanted) => "use autoscaling",
+        () if settings.job.is_some() => "be a job",
+        () if settings.function.is_some() => "be a function",
+        () if settings.autoscaling.is_some() => "use autoscaling",
         () if !template.handover.is_empty() => "hand over sockets or state",
         () if staging::strategy(wanted).kind != StrategyKind::Rolling => "use blue-green or canary updates",
         () if template.lifecycle.is_one_off() => "have the restart policy \"no\"",
@@ -128,8 +126,8 @@ fn check_plans(state: &State, wanted: &ServiceSpec, plans: &PlanSpecs) -> Result
 }
 
 /// Warns about data that backups leave out, and about rules that name no service.
-pub(super) fn warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
-    let plans = PlanSpecs::from_spec(wanted).ok().flatten();
+pub(super) fn warnings(state: &State, wanted: &ServiceSpec, settings: &ServiceSettings) -> Vec<String> {
+    let plans = settings.valid_plans();
     let copies_volumes =
         plans.is_some_and(|plans| plans.backup().is_some_and(|backup| backup.command.is_none()));
     let mounts = wanted.task_template.mounts().iter();
@@ -143,8 +141,7 @@ pub(super) fn warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
             && state.service_named(name).is_none()
             && stack.as_ref().is_none_or(|it| !name.starts_with(it))
     };
-    let rules = affinity::rules(wanted).ok().flatten().unwrap_or_default().into_iter();
-    let unknown = rules.map(|rule| rule.service).filter(is_unknown);
+    let unknown = settings.affinity_rules().iter().map(|rule| rule.service.clone()).filter(is_unknown);
     omitted
         .chain(unknown.map(|name| format!("an affinity rule names the service {name}, which does not exist")))
         .collect()

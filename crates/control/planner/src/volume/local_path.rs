@@ -10,7 +10,7 @@ use crate::index::is_live;
 use crate::object::ObjectRef;
 use crate::state::State;
 use crate::status::is_up_to_date;
-use gantry_model::service::{STOPPED_CONSTRAINT, Service, ServiceMode, ServiceSpec, TaskSpec, UpdateState};
+use gantry_model::service::{Service, ServiceMode, ServiceSpec, TaskSpec, UpdateState};
 use gantry_model::task::Task;
 use gantry_model::task_volume::PIN_LABEL;
 use gantry_resources::RawResource;
@@ -19,7 +19,7 @@ use gantry_resources::volume::Volume;
 
 /// Returns whether the user has left the choice of the node to the scheduler.
 fn applies(spec: &ServiceSpec, template: &TaskSpec) -> bool {
-    template.placement.constraints.iter().all(|constraint| constraint == STOPPED_CONSTRAINT)
+    template.placement.constraints.is_empty()
         && spec.labels.get(PIN_LABEL).is_none_or(|value| value != "false")
 }
 

@@ -16,7 +16,7 @@ use crate::resource::Typed;
 use crate::state::State;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
-use gantry_model::service::{STOPPED_CONSTRAINT, Service, ServiceSpec};
+use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::{LocalVolume, is_below};
 use gantry_resources::application::{Application, LABEL_DIR, LABEL_STACK};
@@ -109,12 +109,9 @@ pub fn plan(
     Ok(Pins { changes: pinner.draft.finish().changes, warnings: pinner.warnings })
 }
 
-/// Returns a service's constraints without `STOPPED_CONSTRAINT`. Parse errors are left for validation to
-/// report.
+/// Returns the constraints that a service has once it runs. Parse errors are left for validation to report.
 fn constraints(spec: &ServiceSpec) -> Constraints {
-    let mut texts = spec.task_template.placement.constraints.clone();
-    texts.retain(|text| text != STOPPED_CONSTRAINT);
-    Constraints::parse(&texts).unwrap_or_default()
+    Constraints::parse(&spec.task_template.placement.constraints).unwrap_or_default()
 }
 
 fn names_node(spec: &ServiceSpec) -> bool {

@@ -9,7 +9,7 @@ use crate::scheduler::why_not;
 use crate::state::State;
 use crate::volume::{locate, record_names, required_node};
 use gantry_model::node::Node;
-use gantry_model::service::{HostOptions, STOPPED_CONSTRAINT, Service, TaskSpec};
+use gantry_model::service::Service;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::task_volume::Replica;
@@ -37,17 +37,7 @@ pub(super) fn mounts(state: &State, task: &Task, records: &[String]) -> bool {
 
 /// Returns whether a task shares volumes or a namespace with one of `services`.
 pub(super) fn follows(task: &Task, services: &[String]) -> bool {
-    companions(&task.spec).any(|companion| services.iter().any(|service| service == companion))
-}
-
-/// Returns whether a task belongs to a job.
-pub(super) fn is_job(task: &Task) -> bool {
-    task.work.is_some() || task.job_iteration.is_some()
-}
-
-fn companions(template: &TaskSpec) -> impl Iterator<Item = &str> {
-    let options = template.container_spec.iter().filter_map(|container| container.host.as_deref());
-    options.flat_map(HostOptions::companions)
+    task.spec.companions().any(|companion| services.iter().any(|service| service == companion))
 }
 
 /// Builds a placeholder task for each slot that may use one of `records`. A stopped or scaled-down service
@@ -64,7 +54,7 @@ fn probes(service: &Service, records: &BTreeSet<String>) -> Vec<Task> {
         records.iter().filter_map(|record| record.split_once('@')?.1.rsplit('.').next()?.parse::<u64>().ok());
     let slots: BTreeSet<u64> = in_names.chain(in_suffixes).chain([1]).filter(|slot| *slot > 0).collect();
     let mut template = template_of(service).into_owned();
-    template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+    template.placement.is_stopped = false;
     let template = Shared::from(template);
     let probe = |slot: u64| Task {
         service_id: service.id.clone(),
@@ -88,7 +78,7 @@ impl Group {
         let mut rest: Vec<(Task, Vec<String>)> = Vec::new();
         for service in state.services().iter().filter(|service| !service.spec.mode.is_by_node()) {
             if Footprint::from_service(service).has_local_data()
-                || companions(&service.spec.task_template).next().is_some()
+                || service.spec.task_template.companions().next().is_some()
             {
                 let live = state.tasks_of_service(&service.id).filter(|task| is_live(task));
                 for task in live.map(|task| Task::clone(task)).chain(probes(service, &here)) {
@@ -136,7 +126,7 @@ impl Group {
             }
             let stays = |other: &&Arc<Task>| {
                 is_live(other)
-                    && companions(&task.spec).any(|companion| companion == other.service_name)
+                    && task.spec.companions().any(|companion| companion == other.service_name)
                     && self.services.contains(&other.service_name)
                     && self.tasks.iter().all(|moving| moving.id != other.id)
             };
@@ -190,13 +180,13 @@ impl Group {
         }
         // Skip placeholders that need a co-located service, which would fail on every node while it is not
         // running.
-        let is_probe = |task: &&Task| task.id.is_empty() && companions(&task.spec).next().is_none();
+        let is_probe = |task: &&Task| task.id.is_empty() && task.spec.companions().next().is_none();
         for probe in self.tasks.iter().filter(is_probe) {
             if let Some(reason) = why_not(&after, probe, target) {
                 return cannot_run(probe, reason);
             }
         }
-        let live = self.tasks.iter().filter(|task| !task.id.is_empty() && !is_job(task));
+        let live = self.tasks.iter().filter(|task| !task.id.is_empty() && !task.is_job());
         let by_slot: BTreeMap<_, &Task> = live.map(|task| ((&task.service_id, task.slot), task)).collect();
         let mut waiting: Vec<&Task> = by_slot.into_values().collect();
         // Place tasks one at a time, since each consumes resources and may satisfy another's co-location

@@ -10,8 +10,8 @@ use gantry_model::id::SecretId;
 use gantry_model::network::NetworkSpec;
 use gantry_model::secret::{DataSpec, Secret};
 use gantry_model::service::{
-    FailureAction, NetworkAttachmentConfig, PortConfig, RestartCondition, STOPPED_CONSTRAINT, Scale,
-    SecretReference, Service, ServiceSpec, UpdateConfig, UpdateOrder,
+    FailureAction, NetworkAttachmentConfig, PortConfig, RestartCondition, Scale, SecretReference, Service,
+    ServiceSpec, UpdateConfig, UpdateOrder,
 };
 use gantry_planner::application::{self, Deployer, Submission, ports, references};
 use gantry_planner::validate::ValidationError;
@@ -673,12 +673,7 @@ fn a_user_who_may_only_scale_stops_and_starts_a_global_service() {
     let id = cluster.service("web").unwrap().id.clone();
     for is_stopped in [true, false] {
         let (key, mut wanted) = component(global("web"), "web:1", &[]);
-        wanted
-            .spec
-            .task_template
-            .placement
-            .constraints
-            .extend(is_stopped.then(|| STOPPED_CONSTRAINT.to_owned()));
+        wanted.spec.task_template.placement.is_stopped = is_stopped;
         cluster.deploy([(key, Component { write: Write::Scale(id.clone()), ..wanted })].into());
         assert_eq!(cluster.service("web").unwrap().spec.is_stopped(), is_stopped);
     }

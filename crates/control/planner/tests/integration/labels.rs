@@ -4,7 +4,7 @@ use crate::runs::spec as job_spec;
 use crate::world::{World, replicated};
 use gantry_model::id::ServiceId;
 use gantry_model::job::{JobAction, RunState};
-use gantry_model::service::{STOPPED_CONSTRAINT, Scale, Service, ServiceMode};
+use gantry_model::service::{Scale, Service, ServiceMode};
 use gantry_model::task::TaskState;
 use gantry_planner::{Change, Object, State, application, assignment, find, job};
 use gantry_resources::application::LABEL_STACK;
@@ -34,7 +34,7 @@ fn errors(state: &State) -> Vec<String> {
 fn parsed_labels_follow_create_update_snapshot_and_remove() {
     let mut world = World::new(1);
     let id = world.create(job_spec("report", "app", "retries=2|after=import"));
-    let retries = |state: &State| state.labels(&id).valid_job().map(|job| job.retries);
+    let retries = |state: &State| state.settings(&id).valid_job().map(|job| job.retries);
     let before = world.state.clone();
     assert_eq!(retries(&before), Some(2));
 
@@ -46,21 +46,21 @@ fn parsed_labels_follow_create_update_snapshot_and_remove() {
     assert_eq!(job::followers(&world.state, "import").len(), 1);
 
     world.update(&id, |spec| spec.labels = [("gantry.function".into(), "cgi".into())].into());
-    assert!(world.state.labels(&id).job.is_none());
-    assert!(matches!(world.state.labels(&id).function, Some(Ok(_))));
+    assert!(world.state.settings(&id).job.is_none());
+    assert!(matches!(world.state.settings(&id).function, Some(Ok(_))));
 
     world.remove(&id);
-    assert!(world.state.labels(&id).function.is_none());
+    assert!(world.state.settings(&id).function.is_none());
     // This service gets the handle of the removed one.
     let plain = world.create(replicated("web", 1));
-    assert!(world.state.labels(&plain).function.is_none());
+    assert!(world.state.settings(&plain).function.is_none());
 }
 
 #[test]
 fn labels_are_parsed_again_only_when_the_spec_changes() {
     let mut world = World::new(1);
     let id = world.create(job_spec("report", "app", "retries=2"));
-    let parsed = |world: &World| Arc::clone(world.state.labels(&id).valid_job().unwrap());
+    let parsed = |world: &World| Arc::clone(world.state.settings(&id).valid_job().unwrap());
     let first = parsed(&world);
     store(&mut world, &id, |service| service.trace = "other".into());
     assert!(Arc::ptr_eq(&first, &parsed(&world)));
@@ -113,6 +113,16 @@ fn invalid_autoscaling_and_function_labels_are_reported_until_the_service_is_rem
 }
 
 #[test]
+fn docker_clients_see_and_keep_a_stop_as_a_constraint() {
+    use gantry_model::service::Placement;
+    let stopped =
+        Placement { is_stopped: true, constraints: vec!["node.role==worker".into()], ..Placement::default() };
+    let json = serde_json::json!({"Constraints": ["node.role==worker", "node.id==(stopped)"]});
+    assert_eq!(serde_json::to_value(&stopped).unwrap(), json);
+    assert_eq!(serde_json::from_value::<Placement>(json).unwrap(), stopped);
+}
+
+#[test]
 fn connections_do_not_wake_a_stopped_service() {
     let mut world = World::new(1);
     let mut spec = replicated("web", 0);
@@ -131,13 +141,13 @@ fn connections_do_not_wake_a_stopped_service() {
     scale_up(&mut world);
     assert_eq!(wanted_tasks(&world), 1, "0 replicas are only the initial number");
 
-    world.update(&id, |spec| spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned()));
+    world.update(&id, |spec| spec.task_template.placement.is_stopped = true);
     assert!(world.service(&id).scale.is_none());
     // The autoscaler may write a decision that it made before the stop.
     scale_up(&mut world);
     assert_eq!((wakes(&world), wanted_tasks(&world)), (false, 0));
 
-    world.update(&id, |spec| spec.task_template.placement.constraints.clear());
+    world.update(&id, |spec| spec.task_template.placement.is_stopped = false);
     assert!(wakes(&world));
 }
 

@@ -8,8 +8,7 @@ use gantry_model::network::NetworkSpec;
 use gantry_model::node::Availability;
 use gantry_model::secret::{DataSpec, Secret};
 use gantry_model::service::{
-    FailureAction, PublishMode, STOPPED_CONSTRAINT, Scale, Service, ServiceMode, ServiceSpec, UpdateOrder,
-    UpdateState,
+    FailureAction, PublishMode, Scale, Service, ServiceMode, ServiceSpec, UpdateOrder, UpdateState,
 };
 use gantry_model::task::{Task, TaskCondition, TaskState, TaskStatus};
 use gantry_model::update_strategy::{STRATEGY_LABEL, WEIGHT_LABEL};
@@ -299,7 +298,7 @@ fn a_failed_canary_gets_no_traffic_and_cannot_be_promoted() {
 fn an_abort_leaves_a_stopped_service_stopped() {
     let stops: [fn(&mut ServiceSpec); 2] = [
         |spec| spec.mode = ServiceMode::Replicated { replicas: 0 },
-        |spec| spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned()),
+        |spec| spec.task_template.placement.is_stopped = true,
     ];
     for stop in stops {
         let mut web = Web::staged("blue-green", 2);
@@ -311,7 +310,7 @@ fn an_abort_leaves_a_stopped_service_stopped() {
         let mode = web.service().previous_spec.unwrap().mode;
         web.update(|spec| {
             spec.mode = mode;
-            spec.task_template.placement.constraints.clear();
+            spec.task_template.placement.is_stopped = false;
         });
         web.expect("11", "11");
     }

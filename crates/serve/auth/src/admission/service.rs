@@ -10,14 +10,11 @@ use gantry_engine::{LABEL_SAME, LABEL_SAME_IMAGE};
 use gantry_http_server::ApiError;
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
 use gantry_model::http_ingress::all_labels;
-use gantry_model::job::JobSpec;
 use gantry_model::service::{
-    ContainerSpec, GenericResource, NetworkAttachmentConfig, STOPPED_CONSTRAINT, Service, ServiceMode,
-    ServiceSpec,
+    ContainerSpec, GenericResource, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec,
 };
 use gantry_model::team::{SCHEDULER_LABEL, named_owner};
-use gantry_planner::autoscaler;
-use gantry_planner::plan_spec::PlanSpecs;
+use gantry_planner::settings::ServiceSettings;
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
@@ -184,32 +181,34 @@ fn admit_directives(
             &owner,
         )?;
     }
-    let job = JobSpec::from_service(spec).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    for followed in job.iter().flat_map(|job| &job.after) {
+    let settings = settings(spec)?;
+    for followed in settings.valid_job().iter().flat_map(|job| &job.after) {
         let unknown = || principal.require(&Operation::on_all(Verb::Read, Kind::Job));
         state.service_named(&followed.job).map_or_else(unknown, |other| {
             principal.require(&Resource::service(other).operation(Verb::Read))
         })?;
     }
     // The leader requests these URLs from its host network.
-    let new = addresses(spec);
-    if new.iter().any(|address| old.is_none_or(|old| !addresses(old).contains(address))) {
+    let known = old.map(|old| addresses(&ServiceSettings::parse(old))).unwrap_or_default();
+    if addresses(&settings).iter().any(|address| !known.contains(address)) {
         host.part(Kind::HostNetwork, "download")?;
     }
     Ok(())
 }
 
+/// Parses the settings of a request. A group that does not parse could not be authorized.
+fn settings(spec: &ServiceSpec) -> Result<ServiceSettings, ApiError> {
+    let settings = ServiceSettings::parse(spec);
+    match settings.error() {
+        Some(error) => Err(ApiError::bad_request(error.to_string())),
+        None => Ok(settings),
+    }
+}
+
 /// Returns the job webhook URL and the autoscaler metric URL, if set.
-fn addresses(spec: &ServiceSpec) -> Vec<String> {
-    let webhook = JobSpec::from_service(spec)
-        .ok()
-        .flatten()
-        .map(|job| job.webhook)
-        .filter(|address| !address.is_empty());
-    webhook
-        .into_iter()
-        .chain(autoscaler::Policy::from_spec(spec).ok().flatten().and_then(|policy| policy.metric))
-        .collect()
+fn addresses(settings: &ServiceSettings) -> Vec<String> {
+    let webhook = settings.valid_job().map(|job| job.webhook.clone()).filter(|address| !address.is_empty());
+    webhook.into_iter().chain(settings.valid_autoscaling().and_then(|policy| policy.metric.clone())).collect()
 }
 
 /// Admits a rollback to the previous spec, which is restored unmodified.
@@ -256,16 +255,14 @@ pub async fn roll_back(
 
 /// Returns whether an update only scales, stops, starts or force-restarts a service.
 pub fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let (mut old, mut new) = (old.clone(), new.clone());
-    for spec in [&mut old, &mut new] {
-        spec.task_template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
-    }
+    let mut new = new.clone();
+    new.task_template.placement.is_stopped = old.task_template.placement.is_stopped;
     new.task_template.force_update = old.task_template.force_update;
     new.task_template.copy_derived_fields(&old.task_template);
     if let (ServiceMode::Replicated { .. }, ServiceMode::Replicated { .. }) = (old.mode, new.mode) {
         new.mode = old.mode;
     }
-    new == old
+    *old == new
 }
 
 /// Copies a service label to the container spec if an RBAC grant uses that label in its selector. The copy is
@@ -299,8 +296,8 @@ pub fn template(
     spec: &mut ServiceSpec,
 ) -> Result<(), ApiError> {
     parts_of_host(authorizer, principal, spec)?;
-    let plans = PlanSpecs::from_spec(spec).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let job_images: Vec<&String> = plans.iter().flat_map(PlanSpecs::images).collect();
+    let settings = settings(spec)?;
+    let job_images: Vec<&String> = settings.valid_plans().into_iter().flat_map(|it| it.images()).collect();
     let host = HostAdmission { authorizer, principal, labels: &spec.labels };
     for network in spec.task_template.networks.iter_mut().chain(spec.networks.iter_mut().flatten()) {
         join(host, state, network)?;
@@ -487,15 +484,16 @@ mod tests {
 
     #[test]
     fn stopping_a_global_service_is_the_only_change_of_constraints_that_operates_it() {
-        let global = |constraints: &[&str]| {
+        let global = |constraints: &[&str], is_stopped| {
             let mut spec = ServiceSpec { mode: ServiceMode::Global, ..ServiceSpec::default() };
             spec.task_template.placement.constraints =
                 constraints.iter().map(|it| (*it).to_owned()).collect();
+            spec.task_template.placement.is_stopped = is_stopped;
             spec
         };
-        let running = global(&["node.role==worker"]);
-        let stopped = global(&["node.role==worker", STOPPED_CONSTRAINT]);
+        let running = global(&["node.role==worker"], false);
+        let stopped = global(&["node.role==worker"], true);
         assert!(is_only_operated(&running, &stopped) && is_only_operated(&stopped, &running));
-        assert!(!is_only_operated(&running, &global(&[STOPPED_CONSTRAINT])));
+        assert!(!is_only_operated(&running, &global(&[], true)));
     }
 }

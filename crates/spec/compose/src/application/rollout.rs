@@ -258,6 +258,7 @@ fn placement(subject: &ServiceContext<'_>, deploy: &Deploy) -> Placement {
         spread: Some(SpreadOver { spread_descriptor: preference.spread.clone() }),
     };
     Placement {
+        is_stopped: false,
         constraints: deploy.placement.constraints.clone(),
         preferences: deploy.placement.preferences.iter().map(spread).collect(),
         max_replicas: deploy.placement.max_replicas_per_node,

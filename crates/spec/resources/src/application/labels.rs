@@ -2,7 +2,7 @@
 
 use super::{Condition, Dependencies, Dependency, LABEL_NEEDS, LABEL_SCALE};
 use gantry_model::http_ingress::is_scaled;
-use gantry_model::service::{STOPPED_CONSTRAINT, ServiceMode, ServiceSpec};
+use gantry_model::service::{ServiceMode, ServiceSpec};
 
 /// Reads a deployed service's dependencies from its labels. The labels do not record whether a dependency is
 /// optional, so every dependency is treated as required.
@@ -19,20 +19,18 @@ pub fn stored_dependencies(spec: &ServiceSpec) -> Dependencies {
 }
 
 /// Changes a service spec so that the service runs no containers. If the service is replicated and not
-/// autoscaled, sets its replica count to 0. For any other service, adds `STOPPED_CONSTRAINT`, a placement
-/// constraint that no node satisfies.
+/// autoscaled, sets its replica count to 0. For any other service, marks its placement as stopped.
 pub fn take_containers(spec: &mut ServiceSpec) {
-    let (is_stopped, is_autoscaled) = (spec.is_stopped(), is_scaled(spec));
+    let is_autoscaled = is_scaled(spec);
     match &mut spec.mode {
         ServiceMode::Replicated { replicas } if !is_autoscaled => *replicas = 0,
-        _ if is_stopped => {}
-        _ => spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned()),
+        _ => spec.task_template.placement.is_stopped = true,
     }
 }
 
 /// Reverts [`take_containers`]. The replica count comes from the service's `previous` spec.
 pub fn give_containers(spec: &mut ServiceSpec, previous: Option<&ServiceSpec>) {
-    spec.task_template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+    spec.task_template.placement.is_stopped = false;
     // An autoscaled service may have 0 replicas without being stopped, and its default minimum depends on
     // that count.
     let fallback = u64::from(spec.is_stopped());

@@ -243,6 +243,8 @@ fn apply(arguments: &Arguments, spec: &mut ServiceSpec) -> Result<()> {
         spec.task_template.force_update += 1;
     }
     let placement = &mut spec.task_template.placement;
+    placement.is_stopped &=
+        !arguments.constraint_rm.iter().any(|it| it == gantry_model::service::STOPPED_CONSTRAINT);
     change(&mut placement.constraints, &arguments.constraint_add, &arguments.constraint_rm);
     for text in &arguments.placement_pref_rm {
         let gone = preference(text)?;

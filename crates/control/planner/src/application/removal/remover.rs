@@ -170,8 +170,7 @@ impl Step<'_> {
         spec.networks.retain(|id| {
             let Some(network) = state.network(id) else { return false };
             let mut user = first_user(state, usage::network(state, network));
-            if user.is_none() && state.members_of(id).any(|task| is_live(task) && task.service_id.is_empty())
-            {
+            if user.is_none() && state.members_of(id).any(|task| is_live(task) && task.is_attachment()) {
                 if !self.has_passed(deadline) {
                     return true;
                 }

@@ -2,7 +2,7 @@
 
 use crate::draft::Draft;
 use crate::index::is_live;
-use crate::orchestrator::slot::{SlotKey, by_number, slots_of};
+use crate::orchestrator::slot::{by_number, slots_of};
 use crate::orchestrator::update::is_as_wanted;
 use crate::plan_spec::{
     BackupSpec, DEPLOY, PhaseSpec, PlanSpec, SCALE, StatefulSpec, StepSpec, UPDATE, Work,
@@ -14,6 +14,7 @@ use gantry_model::id::NodeId;
 use gantry_model::member::{Member, PRIMARY, StartReason};
 use gantry_model::plan::{Action, BackupSource, MemberHook, OperationKind, Plan, PlanState, Step, StepState};
 use gantry_model::service::Service;
+use gantry_model::task::SlotKey;
 use gantry_model::time::Time;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -33,7 +33,7 @@ fn refuse<T>(reason: String) -> Result<T> {
 /// request.
 pub fn apply(state: &State, service: &str, request: &PlanRequest, now: Timestamp) -> Result<Vec<Change>> {
     let (mut service, now) = (Service::clone(&*find::service(state, service)?), Time::from(now));
-    let (labels, owner) = (state.labels(&service.id), service.spec.name.clone());
+    let (labels, owner) = (state.settings(&service.id), service.spec.name.clone());
     match request {
         PlanRequest::Control(name, PlanCommand::Start) => {
             let Some(spec) = labels.valid_plans().and_then(|specs| specs.0.get(name)) else {
@@ -131,7 +131,7 @@ fn check_nodes_available(state: &State, service: &Service) -> Result<()> {
 /// Marks the backups that have everything that a restore of `service` needs. A failed or canceled backup may
 /// lack some replicas.
 pub fn mark_complete_backups(state: &State, service: &Service, backups: &mut [BackupView]) {
-    let spec = state.labels(&service.id).valid_plans().and_then(|plans| plans.backup());
+    let spec = state.settings(&service.id).valid_plans().and_then(|plans| plans.backup());
     let needed: Vec<String> = match spec.is_some_and(|spec| spec.command.is_some()) {
         true => vec!["dump".to_owned()],
         false => member::slots(state, service).into_iter().map(|slot| format!("replica-{slot}")).collect(),

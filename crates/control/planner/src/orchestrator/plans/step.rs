@@ -7,7 +7,7 @@ use crate::eligibility::{is_lost, is_open};
 use crate::index::{holds_resources, is_live, is_placed, wanted};
 use crate::member;
 use crate::object::ObjectRef;
-use crate::orchestrator::slot::{SlotKey, Start, fill};
+use crate::orchestrator::slot::{Start, fill};
 use crate::orchestrator::stateful::{recreate, slot as tasks_in};
 use crate::orchestrator::update::{config_of, is_as_wanted};
 use crate::plan_spec::{BACKUP, DEFAULT_TIMEOUT, RESTORE};
@@ -17,7 +17,7 @@ use gantry_model::id::NodeId;
 use gantry_model::member::{Member, Reservation, StartReason};
 use gantry_model::plan::{Action, JobStep, MemberHook, Operation, OperationKind, Plan, Step};
 use gantry_model::service::Service;
-use gantry_model::task::{Task, TaskState, TaskStatus};
+use gantry_model::task::{SlotKey, Task, TaskState, TaskStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -207,7 +207,7 @@ impl Runner<'_, '_> {
     }
 
     fn hook(&mut self, slot: u64, hook: MemberHook) -> Progress {
-        let spec = self.draft.state.labels(&self.service.id).valid_stateful();
+        let spec = self.draft.state.settings(&self.service.id).valid_stateful();
         let command = spec.and_then(|spec| spec.hooks.get(&hook)).cloned();
         let host = if matches!(hook, MemberHook::BeforeJoin | MemberHook::AfterLeave) {
             Host::Peer
@@ -224,7 +224,7 @@ impl Runner<'_, '_> {
         let (state, id) = (&self.draft.state, &self.service.id);
         if self.service.plans[self.index].task_id.is_none() {
             // Admission control has checked only the images of the current spec against its template.
-            let mut images = state.labels(id).valid_plans().into_iter().flat_map(|plans| plans.images());
+            let mut images = state.settings(id).valid_plans().into_iter().flat_map(|plans| plans.images());
             if !job.image.is_empty() && !images.any(|image| *image == job.image) {
                 return Progress::Failed(format!("the service's plans no longer use image {}", job.image));
             }
@@ -328,7 +328,7 @@ impl Runner<'_, '_> {
 
     fn timeout(&self) -> Duration {
         let (labels, name) =
-            (self.draft.state.labels(&self.service.id), &self.service.plans[self.index].name);
+            (self.draft.state.settings(&self.service.id), &self.service.plans[self.index].name);
         let name = if name == RESTORE { BACKUP } else { name };
         let own = labels.valid_plans().and_then(|specs| specs.0.get(name)).map(|spec| spec.timeout);
         own.or(labels.valid_stateful().map(|spec| spec.timeout)).unwrap_or(DEFAULT_TIMEOUT)

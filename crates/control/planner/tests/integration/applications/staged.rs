@@ -3,7 +3,7 @@
 use super::{Cluster, Services, component, labels};
 use crate::world::{replicated, set_image};
 use gantry_model::network::NetworkSpec;
-use gantry_model::service::{NetworkAttachmentConfig, STOPPED_CONSTRAINT, Service, ServiceMode, ServiceSpec};
+use gantry_model::service::{NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::update_strategy::{STRATEGY_LABEL, WEIGHT_LABEL};
 use gantry_planner::{Change, Object, edit, promote};
 use gantry_resources::application::DeploymentState;
@@ -81,8 +81,8 @@ fn a_staged_release_succeeds_only_after_its_promotion() {
         let mut cluster = Cluster::staged(strategy);
         cluster.deploy(web(strategy, "web:2"));
         cluster.update(|spec| drop(spec.labels.insert(WEIGHT_LABEL.into(), "50".into())));
-        cluster.update(|spec| spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.into()));
-        cluster.update(|spec| spec.task_template.placement.constraints.clear());
+        cluster.update(|spec| spec.task_template.placement.is_stopped = true);
+        cluster.update(|spec| spec.task_template.placement.is_stopped = false);
         assert_eq!(cluster.states(), "succeeded staged");
         cluster.promote();
         cluster.settle();

@@ -70,7 +70,7 @@ impl<'a> Preflight<'a> {
         if spec.is_stopped() {
             return Ok(());
         }
-        let asked = &spec.task_template.placement.constraints;
+        let asked = &spec.task_template.placement.effective_constraints();
         let constraints =
             Constraints::parse(asked).map_err(|error| ApiError::bad_request(error.to_string()))?;
         let suited: Vec<&Node> =

@@ -1,8 +1,8 @@
 //! The settings of jobs, autoscaling, plans and other features, parsed from a stored service's labels.
 //!
-//! [`State`](crate::State) parses the labels when a service spec is written or a snapshot is loaded. The
-//! results are never persisted. Parse errors are retained because previously valid labels may become invalid
-//! after an upgrade or restore.
+//! Admission and validation parse the labels of a request. [`State`](crate::State) parses them when a service
+//! spec is written or a snapshot is loaded, and never persists the results. It retains parse errors, because
+//! valid labels may become invalid after an upgrade or restore.
 //!
 //! Handover, QoS class and owner labels are excluded because validation copies their values into the task
 //! template.
@@ -24,7 +24,7 @@ pub type ParseError = dyn Error + Send + Sync;
 
 /// Settings parsed from service and container labels.
 #[derive(Debug)]
-pub struct ParsedLabels {
+pub struct ServiceSettings {
     /// Job settings from `gantry.job.*`.
     pub job: Setting<JobSpec>,
     /// Autoscaling policy from `gantry.scale.*`.
@@ -40,7 +40,7 @@ pub struct ParsedLabels {
 }
 
 /// The value for a service with none of these labels.
-pub(crate) static NO_LABELS: ParsedLabels = ParsedLabels {
+pub(crate) static NO_SETTINGS: ServiceSettings = ServiceSettings {
     job: None,
     autoscaling: None,
     function: None,
@@ -49,19 +49,24 @@ pub(crate) static NO_LABELS: ParsedLabels = ParsedLabels {
     affinity: None,
 };
 
-impl ParsedLabels {
-    /// Parses the labels. Returns `None` if the spec has no relevant labels.
-    pub(crate) fn parse(spec: &ServiceSpec) -> Option<Arc<Self>> {
-        let labels = Self {
+impl ServiceSettings {
+    /// Parses the labels of a spec. Each group keeps its own error.
+    pub fn parse(spec: &ServiceSpec) -> Self {
+        Self {
             job: setting(JobSpec::from_service(spec)),
             autoscaling: setting(Policy::from_spec(spec)),
             function: setting(Function::from_spec(spec)),
             stateful: setting(StatefulSpec::from_spec(spec)),
             plans: setting(PlanSpecs::from_spec(spec)),
             affinity: setting(affinity::rules(spec)),
-        };
+        }
+    }
+
+    /// Like [`Self::parse`], but returns `None` if the spec has no settings.
+    pub(crate) fn parse_shared(spec: &ServiceSpec) -> Option<Arc<Self>> {
+        let settings = Self::parse(spec);
         let is_empty = matches!(
-            labels,
+            settings,
             Self {
                 job: None,
                 autoscaling: None,
@@ -71,7 +76,7 @@ impl ParsedLabels {
                 affinity: None
             }
         );
-        (!is_empty).then(|| Arc::new(labels))
+        (!is_empty).then(|| Arc::new(settings))
     }
 
     /// Returns the member settings, if present and valid.
@@ -111,7 +116,7 @@ impl ParsedLabels {
     }
 
     /// Returns the first parse error, if any.
-    pub(crate) fn error(&self) -> Option<&ParseError> {
+    pub fn error(&self) -> Option<&ParseError> {
         let stateful = error(&self.stateful).or(error(&self.plans)).or(error(&self.affinity));
         error(&self.job).or(error(&self.autoscaling)).or(error(&self.function)).or(stateful)
     }
