@@ -25,7 +25,7 @@ impl Resource for Class {
     const NOUN: &'static str = "class";
     const DESCRIPTION: &'static str = "Named sets of CPU, disk and network shares and limits for services";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
-    type Spec = gantry_resources::Settings;
+    type Spec = gantry_model::qos_class::QosSettings;
     type Status = ();
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {

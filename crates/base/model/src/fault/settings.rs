@@ -3,9 +3,10 @@
 use crate::duration::{self, InvalidDuration};
 use crate::size::InvalidSize;
 use crate::subnet::InvalidSubnet;
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
@@ -138,9 +139,28 @@ pub(super) enum InvalidValue {
 
 /// Fault settings, as a map from name to values. In JSON, a single value may be given without a list, and
 /// numbers and booleans may be unquoted.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
-#[schemars(rename = "FaultSettings")]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Settings(pub BTreeMap<String, Vec<String>>);
+
+impl JsonSchema for Settings {
+    fn schema_name() -> Cow<'static, str> {
+        "FaultSettings".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let property = |key: &Key| {
+            let description = format!("{}.", key.help);
+            (key.name, json!({"description": description, "type": "array", "items": {"type": "string"}}))
+        };
+        json_schema!({
+            "description": "The targets, effect and schedule of a fault. A request may give a single value \
+                without a list, and may leave numbers and booleans unquoted.",
+            "type": "object",
+            "properties": BTreeMap::from_iter(KEYS.iter().map(property)),
+            "additionalProperties": false,
+        })
+    }
+}
 
 impl<'de> Deserialize<'de> for Settings {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {

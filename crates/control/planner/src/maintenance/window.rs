@@ -7,15 +7,36 @@ use gantry_model::node::{Availability, Maintenance, MaintenanceCause, Node};
 use gantry_model::{duration, team};
 use gantry_resources::{FieldError, Metadata, Resource, Settings, from_value};
 use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const KEYS: [&str; 7] = ["schedule", "zone", "duration", "drain", "pause", "nodes", "constraint"];
 /// Default length of the pause phase and of the drain phase.
 const DEFAULT_LEAD_TIME: Duration = Duration::from_mins(10);
 /// Maximum value of a duration setting.
 const MAX_DURATION: Duration = Duration::from_hours(366 * 24);
+
+/// When and where a maintenance window applies. It needs `nodes`, `constraint` or both.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct WindowSpec {
+    /// When the window starts: schedules as for jobs, separated by semicolons. Required.
+    schedule: String,
+    /// Time zone of the schedule. The default is UTC.
+    zone: String,
+    /// How long the window lasts, such as `90m`. Required.
+    duration: String,
+    /// How long before the window the drain starts. The default is `10m`.
+    drain: String,
+    /// How long before the drain the nodes stop accepting tasks. The default is `10m`.
+    pause: String,
+    /// Node IDs or hostnames, separated by commas.
+    nodes: String,
+    /// Placement constraints that select nodes, separated by commas.
+    constraint: String,
+}
 
 /// A maintenance window.
 #[derive(Debug, Clone)]
@@ -40,7 +61,7 @@ impl Resource for Window {
     const NOUN: &'static str = "maintenance window";
     const DESCRIPTION: &'static str = "Time windows during which nodes are drained";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
-    type Spec = Settings;
+    type Spec = WindowSpec;
     type Status = ();
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
@@ -49,34 +70,31 @@ impl Resource for Window {
         let origin = metadata.created_at.map_or(Timestamp::UNIX_EPOCH, |time| time.timestamp());
         let refuse = |key: &str, reason: &str| FieldError::new(key, reason);
         team::check_name(&name).map_err(|reason| FieldError::new("name", reason))?;
-        if let Some(key) = settings.keys().find(|key| !KEYS.contains(&key.as_str())) {
-            return Err(refuse(key, &format!("unknown setting, expected one of {}", KEYS.join(", "))));
-        }
-        let text = |key: &str| settings.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
+        let spec: WindowSpec = from_value(spec)?;
         let list =
-            |key: &str| text(key).into_iter().flat_map(|all| all.split(',')).map(|one| one.trim().to_owned());
-        let span = |key: &str, least: Duration| {
+            |all| given(all).into_iter().flat_map(|all| all.split(',')).map(|one| one.trim().to_owned());
+        let span = |key: &str, text: &str, least: Duration| {
             let read =
                 |text: &str| duration::parse(text).ok().filter(|span| (least..=MAX_DURATION).contains(span));
             let reason =
                 format!("expected a duration between {} and one year, such as 90m", duration::format(least));
-            text(key).map(|text| read(text).ok_or_else(|| refuse(key, &reason))).transpose()
+            given(text).map(|text| read(text).ok_or_else(|| refuse(key, &reason))).transpose()
         };
-        let zone = schedule::zone(text("zone").unwrap_or("UTC"))
+        let zone = schedule::zone(given(&spec.zone).unwrap_or("UTC"))
             .map_err(|reason| FieldError::new("zone", reason))?;
-        let starts = text("schedule").ok_or_else(|| refuse("schedule", "a value is required"))?;
+        let starts = given(&spec.schedule).ok_or_else(|| refuse("schedule", "a value is required"))?;
         let starts =
             Timetable::parse(starts, &zone, origin).map_err(|reason| FieldError::new("schedule", reason))?;
-        let constraints = Constraints::parse(&list("constraint").collect::<Vec<_>>())
+        let constraints = Constraints::parse(&list(&spec.constraint).collect::<Vec<_>>())
             .map_err(|reason| refuse("constraint", &reason.to_string()))?;
-        let nodes: BTreeSet<String> = list("nodes").collect();
+        let nodes: BTreeSet<String> = list(&spec.nodes).collect();
         if nodes.contains("") || nodes.is_empty() && constraints.is_empty() {
             return Err(refuse("nodes", "expected node names or a constraint"));
         }
-        let duration = span("duration", Duration::from_secs(1))?
+        let duration = span("duration", &spec.duration, Duration::from_secs(1))?
             .ok_or_else(|| refuse("duration", "a value is required"))?;
-        let drain = span("drain", Duration::ZERO)?.unwrap_or(DEFAULT_LEAD_TIME);
-        let pause = span("pause", Duration::ZERO)?.unwrap_or(DEFAULT_LEAD_TIME);
+        let drain = span("drain", &spec.drain, Duration::ZERO)?.unwrap_or(DEFAULT_LEAD_TIME);
+        let pause = span("pause", &spec.pause, Duration::ZERO)?.unwrap_or(DEFAULT_LEAD_TIME);
         Ok(Self { name, settings, starts, duration, drain, pause, nodes, constraints })
     }
 }
@@ -113,6 +131,10 @@ impl Window {
         let following = self.phase(now).and_then(|(next, _)| self.phase(next.end));
         following.is_some_and(|(following, _)| following.availability != Availability::Active)
     }
+}
+
+fn given(text: &str) -> Option<&str> {
+    Some(text.trim()).filter(|text| !text.is_empty())
 }
 
 fn names(node: &Node) -> impl Iterator<Item = &str> {

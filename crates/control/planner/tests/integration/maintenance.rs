@@ -85,7 +85,7 @@ fn a_window_that_cannot_be_meant_is_refused() {
         ("zone=Mars", "zone: unknown time zone \"Mars\""),
         ("duration=0", "duration: expected a duration"),
         ("constraint=rack", "constraint: "),
-        ("colour=red", "colour: unknown setting"),
+        ("colour=red", "colour: unknown field"),
     ] {
         let wanted = format!("nodes=host1|schedule=@daily|duration=1h|{text}");
         let refusal = world.put(KIND, "w", &wanted).expect_err(text);
