@@ -89,7 +89,7 @@ use gantry_model::volume_standby::StandbyAssignment;
 use gantry_network::Networks;
 use gantry_router::HttpIngress;
 use parking_lot::RwLock;
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::net::UnixStream;
@@ -461,30 +461,16 @@ async fn container_logs(engine: &Engine, task: &Task, options: &LogOptions) -> R
     let Some(view) = find(engine, &task.id).or_else(passed_on) else {
         return Err(Failure::NoLog(task.id.clone()).into());
     };
-    let tail = options.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX));
-    // The engine counts from the end of the log, as Docker does, which may be long after `until`.
-    let own_tail = tail.filter(|_| options.until.is_some() && !options.follow);
     let wanted = gantry_engine::LogOptions {
         stdout: options.stdout,
         stderr: options.stderr,
         since: options.since,
         until: options.until,
-        tail: tail.filter(|_| own_tail.is_none()),
+        tail: options.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
         follow: options.follow,
     };
     let lines = engine.processes.logs(view.id.as_str(), wanted).await?;
-    let mut chunks = lines.map(|line| line.map(chunk).map_err(TaskError::from)).boxed();
-    let Some(count) = own_tail else { return Ok(chunks) };
-    let mut last = VecDeque::new();
-    while count > 0
-        && let Some(chunk) = chunks.next().await
-    {
-        if last.len() == count {
-            last.pop_front();
-        }
-        last.push_back(chunk);
-    }
-    Ok(futures_util::stream::iter(last).boxed())
+    Ok(lines.map(|line| line.map(chunk).map_err(TaskError::from)).boxed())
 }
 
 fn chunk(line: gantry_engine::LogLine) -> LogChunk {

@@ -179,7 +179,7 @@ pub struct LogOptions {
     pub since: Option<Timestamp>,
     /// Latest timestamp to include.
     pub until: Option<Timestamp>,
-    /// Number of lines to read from the end of the log. `None` reads all lines.
+    /// Number of lines to read before `until`, or from the end of the log. `None` reads all lines.
     pub tail: Option<usize>,
     /// Whether to keep streaming until the container exits.
     pub follow: bool,

@@ -91,8 +91,8 @@ impl Log {
         Ok(None)
     }
 
-    /// Opens the log for reading. If `tail` is set, reading starts that many lines before the end. If
-    /// `tail` is not set, reading starts at the oldest record.
+    /// Opens the log for reading. If `tail` is set, reading starts that many lines before `until` or the end.
+    /// Otherwise it starts at the oldest record.
     pub async fn open(&self, options: &LogOptions) -> Result<Reader> {
         // Subscribe to the feed first. Any file that it does not deliver already exists and can be opened by
         // name.
@@ -100,7 +100,7 @@ impl Log {
             Some(monitor) => Feed::join(monitor).await,
             None => None,
         };
-        let (log, tail, follow) = (self.clone(), options.tail, options.follow);
+        let (log, tail, follow) = (self.clone(), Tail::new(options), options.follow);
         blocking("opening a log", move || Reader::open(log, feed, tail, follow)).await
     }
 }
@@ -122,7 +122,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    fn open(log: Log, feed: Option<(Feed, LogFile)>, tail: Option<usize>, follow: bool) -> Result<Reader> {
+    fn open(log: Log, feed: Option<(Feed, LogFile)>, tail: Option<Tail>, follow: bool) -> Result<Reader> {
         let mut files = log.files()?;
         let feed = feed.map(|(feed, first)| {
             // The feed will redeliver files newer than its first. If that one has been rotated away, so have
@@ -138,8 +138,8 @@ impl Reader {
             }
             _ => None,
         };
-        if let Some(wanted) = tail {
-            let first = tail_start(&mut files, wanted).map_err(io("read log", &log.path))?;
+        if let Some(tail) = tail {
+            let first = tail_start(&mut files, tail).map_err(io("read log", &log.path))?;
             files.drain(..first);
         }
         let mut next = VecDeque::from(files);
@@ -263,9 +263,8 @@ impl Reader {
     }
 }
 
-/// Seeks to the start of the last `wanted` lines and returns the index of the first file to read.
-fn tail_start(all: &mut [LogFile], wanted: usize) -> std::io::Result<usize> {
-    let mut tail = Tail::new(wanted);
+/// Seeks to the start of `tail` and returns the index of the first file to read.
+fn tail_start(all: &mut [LogFile], mut tail: Tail) -> std::io::Result<usize> {
     for (index, opened) in all.iter_mut().enumerate().rev() {
         if opened.seek_tail(&mut tail)? {
             return Ok(index);

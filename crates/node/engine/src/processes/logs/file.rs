@@ -3,10 +3,13 @@
 //! While a file is being compressed, a reader may find both the original file and the compressed copy. The
 //! copy's gzip header identifies the original file, so the reader can recognize the duplicate.
 
+use super::MAX_LINE_BYTES;
+use crate::request::LogOptions;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use flate2::{Compression, GzBuilder};
 use gantry_runtime::monitor::rotation::Form;
+use jiff::Timestamp;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -14,7 +17,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 /// Read size in bytes.
 pub(super) const CHUNK_SIZE: usize = 64 * 1024;
 /// The possible sizes of a record that holds part of a line. The monitor splits lines at 16 KiB.
-const PARTIAL_RECORD_BYTES: std::ops::Range<usize> = 16 * 1024..super::MAX_LINE_BYTES;
+const PARTIAL_RECORD_BYTES: std::ops::Range<usize> = 16 * 1024..MAX_LINE_BYTES;
 /// A line counts once per MiB, so that the tail of output without newlines is not the entire log.
 const MAX_RECORDS_PER_LINE: usize = 64;
 
@@ -96,7 +99,7 @@ impl LogFile {
         }
         let (mut partial, mut record) = (Vec::new(), Vec::new());
         while end_at_damage(self.unpacked()?.read_until(b'\n', &mut record))? > 0 && record.ends_with(b"\n") {
-            partial.push(is_partial(&record));
+            partial.extend((!tail.is_late(&record)).then(|| is_partial(&record)));
             record.clear();
         }
         self.unpacked = None;
@@ -114,11 +117,20 @@ pub(super) struct Tail {
     missing_lines: usize,
     /// Number of records included for the current line.
     records: usize,
+    /// The time at which the tail ends, if not with the log.
+    until: Option<Timestamp>,
 }
 
 impl Tail {
-    pub fn new(lines: usize) -> Tail {
-        Tail { missing_lines: lines, records: 0 }
+    /// Returns `None` if `options` select the whole log.
+    pub fn new(options: &LogOptions) -> Option<Tail> {
+        Some(Tail { missing_lines: options.tail?, records: 0, until: options.until })
+    }
+
+    /// Returns whether a record was written after the end of the tail.
+    fn is_late(&self, record: &[u8]) -> bool {
+        let time = || super::record::parse_all(record).first().map(|line| line.time);
+        self.until.is_some_and(|until| time().is_some_and(|time| time > until))
     }
 
     /// Returns whether the next older record belongs to the tail.
@@ -164,10 +176,13 @@ fn backwards(file: &File, length: u64, tail: &mut Tail) -> io::Result<Option<u64
     // Returns the end of the record at `start` if that record precedes the tail.
     let mut visit = |start: u64| -> io::Result<Option<u64>> {
         let Some(end) = next_record.replace(start) else { return Ok(None) };
-        let size = usize::try_from(end - start).ok().filter(|size| PARTIAL_RECORD_BYTES.contains(size));
-        let mut record = vec![0; size.unwrap_or(0)];
+        // Most records need only be counted.
+        let has_begun = tail.records > 0 || tail.until.is_none();
+        let is_needed =
+            |size: &usize| PARTIAL_RECORD_BYTES.contains(size) || !has_begun && *size < MAX_LINE_BYTES;
+        let mut record = vec![0; usize::try_from(end - start).ok().filter(is_needed).unwrap_or(0)];
         file.read_exact_at(&mut record, start)?;
-        Ok((!tail.includes(is_partial(&record))).then_some(end))
+        Ok((!tail.is_late(&record) && !tail.includes(is_partial(&record))).then_some(end))
     };
     let (mut end, mut buffer) = (length, vec![0; CHUNK_SIZE]);
     while end > 0 {

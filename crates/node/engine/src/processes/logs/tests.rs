@@ -50,7 +50,7 @@ fn open(
     options: LogOptions,
     ended: impl Future<Output = EndReason> + Send + 'static,
 ) -> impl futures_util::Stream<Item = Result<LogLine>> + Unpin {
-    let reader = Reader::open(scratch.log(), None, options.tail, options.follow);
+    let reader = Reader::open(scratch.log(), None, Tail::new(&options), options.follow);
     let batches = stream(options, ended, std::future::ready(reader));
     tokio_stream::wrappers::ReceiverStream::new(batches).flat_map(futures_util::stream::iter)
 }
@@ -102,6 +102,11 @@ async fn compressed_files_are_read_like_plain_ones() {
     for tail in 0..10 {
         let lines = read(&scratch, LogOptions { tail: Some(tail as usize), ..BOTH }).await;
         assert_eq!(lines, numbered(8_u32.saturating_sub(tail)..8));
+        for end in [2_u32, 5, 7] {
+            let until = Some(format!("2026-01-01T00:00:0{end}Z").parse().unwrap());
+            let lines = read(&scratch, LogOptions { tail: Some(tail as usize), until, ..BOTH }).await;
+            assert_eq!(lines, numbered(end.saturating_sub(tail)..end));
+        }
     }
     let since = Some("2026-01-01T00:00:02Z".parse().unwrap());
     assert_eq!(read(&scratch, LogOptions { since, ..BOTH }).await, numbered(2..8));
