@@ -151,7 +151,7 @@ impl Containers {
         .await?;
         let (id, lower) = (record.id.clone(), record.rootfs.lower.clone());
         self.hold_images(&id, &mut record.mounts).await?;
-        self.volumes.prepare(&id, &mut record.mounts, &lower).await?;
+        self.volumes.prepare(&id, &mut record.mounts, Some(&lower)).await?;
         self.check_volume_creators(&record)?;
         let container = Arc::new(Container::new(record));
         self.index.save(&container).await?;

@@ -42,8 +42,12 @@ impl Containers {
                 Some(earlier) => mount.clone_from(earlier),
                 None => self.hold_images(id, std::slice::from_mut(mount)).await?,
             }
+            // Only a volume whose name depends on the task has not been populated yet.
+            let is_new = volume_name(mount)
+                .is_some_and(|name| old.mounts.iter().all(|it| volume_name(it) != Some(name)));
+            let lower = is_new.then_some(&old.rootfs.lower[..]);
+            self.volumes.prepare(id, std::slice::from_mut(mount), lower).await?;
         }
-        self.volumes.prepare(id, &mut new.mounts, &old.rootfs.lower).await?;
         self.check_volume_creators(&new)?;
         // A container takes its SELinux labels from the one whose namespaces it shares.
         let has_moved = (&new.spec.pid, &new.spec.ipc) != (&old.spec.pid, &old.spec.ipc);
@@ -76,4 +80,8 @@ fn is_kept(old: &ContainerMount, new: &ContainerMount) -> bool {
             }
             _ => false,
         }
+}
+
+fn volume_name(mount: &ContainerMount) -> Option<&str> {
+    if let MountSource::Volume { name, .. } = &mount.source { Some(name) } else { None }
 }

@@ -6,10 +6,9 @@ use gantry_linux::mount::DetachedMount;
 use gantry_linux::root::{Links, Root};
 use std::path::{Path, PathBuf};
 
-/// Populates an empty volume from `path` in the image, preserving ownership, modes, timestamps and
-/// attributes. Does nothing if the image lacks `path`.
-pub(super) fn copy_up(lower: &[PathBuf], path: &str, target: Root, volume: &Path) -> Result<()> {
-    let Some(source) = source(lower, path)? else { return Ok(()) };
+/// Populates an empty volume from a directory of the image, preserving ownership, modes, timestamps and
+/// attributes.
+pub(super) fn copy_up(source: Root, target: Root, volume: &Path) -> Result<()> {
     copy_attributes(&source, &target)?;
     copy_tree(source, target, volume)
 }

@@ -67,8 +67,9 @@ fn fill(root: &Root, mark: &Path, subpath: &str, lower: &[PathBuf], inside: &str
     if !half_filled && !target.read_dir("")?.is_empty() {
         return Ok(());
     }
+    let Some(source) = copy::source(lower, inside)? else { return Ok(()) };
     std::fs::write(mark, subpath).map_err(io("write", mark))?;
-    copy::copy_up(lower, inside, target.try_clone()?, root.host_path())?;
+    copy::copy_up(source, target.try_clone()?, root.host_path())?;
     // A power failure would leave truncated files, in a volume that no longer looks new.
     let dir = target.open_dir("")?;
     let sync = if target.read_dir("")?.is_empty() { rustix::fs::fsync } else { rustix::fs::syncfs };

@@ -52,13 +52,13 @@ impl Volumes {
         Ok(())
     }
 
-    /// Creates a new container's volumes, marks them as in use, and populates the empty ones from the image.
-    /// Writes generated volume names back to `mounts`.
+    /// Creates a new container's volumes, marks them as in use, and populates the empty ones from the image
+    /// with the layers `lower`, if given. Writes generated volume names back to `mounts`.
     pub(crate) async fn prepare(
         &self,
         container: &ContainerId,
         mounts: &mut [ContainerMount],
-        lower: &[PathBuf],
+        lower: Option<&[PathBuf]>,
     ) -> Result<()> {
         for mount in mounts {
             let Source::Volume { name, driver, options, labels, no_copy, subpath, anonymous } =
@@ -84,7 +84,7 @@ impl Volumes {
             })?;
             driver.clone_from(&record.driver);
             self.inner.users.lock().entry(name.clone()).or_default().insert(container.clone());
-            if !*no_copy {
+            if let Some(lower) = lower.filter(|_| !*no_copy) {
                 let content = fill::Content { lower, path: &mount.destination, subpath };
                 self.fill(&record, content).await?;
             }
