@@ -215,6 +215,11 @@ impl Cluster {
         self.manager().ok().map(|manager| manager.store.read())
     }
 
+    /// Subscribes to changes of [`Self::known_state`]. Returns `None` if this node is not an active manager.
+    pub fn watch_state(&self) -> Option<tokio::sync::watch::Receiver<u64>> {
+        self.manager().ok().map(|manager| manager.store.watch())
+    }
+
     /// Returns the cluster time on a manager, and the local time on other nodes.
     pub fn now(&self) -> jiff::Timestamp {
         self.manager().map_or_else(|_| jiff::Timestamp::now(), |manager| manager.store.now())

@@ -21,7 +21,6 @@ use std::time::Duration;
 
 /// How long a start may take, including the wait for other deployments of the application.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 fn task_id(view: &ContainerView) -> Option<TaskId> {
     TaskId::parse(view.spec.program.labels.get(LABEL_TASK_ID)?).ok()
@@ -58,13 +57,10 @@ pub(super) async fn start(daemon: &Shared, principal: &Principal, id: &str) -> R
     let Some(service) = task.and_then(|task| state.service(&task.service_id)) else { return Ok(false) };
     let Some(name) = service.spec.labels.get(LABEL_STACK) else { return Ok(false) };
     let services = vec![service_key(&service.spec).to_owned()];
-    let started = async {
+    let Some(mut changes) = daemon.cluster.watch_state() else { return Ok(false) };
+    let deployed = async {
         let mut generation = None;
         loop {
-            let started_at = daemon.engine.containers.get(id).ok().and_then(|now| now.state.started_at);
-            if started_at.is_some() && started_at != view.state.started_at {
-                return Ok(true);
-            }
             let Some(state) = daemon.cluster.known_state() else { return Ok(false) };
             let status = application::status(&state, name);
             match generation {
@@ -91,7 +87,18 @@ pub(super) async fn start(daemon: &Shared, principal: &Principal, id: &str) -> R
                 }
                 _ => {}
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            if changes.changed().await.is_err() {
+                return Ok(false);
+            }
+        }
+    };
+    let is_new_run =
+        |now: &ContainerView| now.state.started_at.is_some_and(|it| Some(it) != view.state.started_at);
+    let started = async {
+        tokio::select! {
+            // If the container is replaced, the deployment decides.
+            Ok(_) = daemon.engine.containers.wait_until(id, is_new_run) => Ok(true),
+            outcome = deployed => outcome,
         }
     };
     tokio::time::timeout(START_TIMEOUT, started).await.unwrap_or_else(|_| {
