@@ -1,5 +1,10 @@
 //! Deterministic pseudorandom numbers.
 
+/// Returns the seed in `GANTRY_SEED`, or `default`.
+pub fn seed(default: u64) -> u64 {
+    std::env::var("GANTRY_SEED").map_or(default, |seed| seed.parse().expect("GANTRY_SEED is a number"))
+}
+
 /// A SplitMix64 generator.
 #[derive(Debug, Clone)]
 pub struct Random(u64);

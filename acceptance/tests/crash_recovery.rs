@@ -49,8 +49,7 @@ pub fn register(suite: &mut Suite) {
 }
 
 fn crash(nodes: &Nodes, fault: Fault, kills: u64) {
-    let seed =
-        std::env::var("GANTRY_SEED").map_or(kills, |seed| seed.parse().expect("GANTRY_SEED is a number"));
+    let seed = acceptance::random::seed(kills);
     println!("  seed {seed}");
     nodes.import_sample(1);
     nodes.docker(1).ok(&format!("run --rm {IMAGE} true"));

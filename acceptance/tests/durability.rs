@@ -40,7 +40,7 @@ fn three_nodes() -> Nodes {
 }
 
 fn random() -> Random {
-    Random::new(std::env::var("GANTRY_SEED").map_or(1, |seed| seed.parse().expect("GANTRY_SEED is a number")))
+    Random::new(acceptance::random::seed(1))
 }
 
 /// Cuts the power of `numbers`, and waits until the cluster is back.

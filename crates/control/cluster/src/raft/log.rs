@@ -507,15 +507,21 @@ mod tests {
         }
     }
 
+    /// Returns a temporary directory, the path of a log in it, and the log's keystore.
+    fn scratch() -> (tempfile::TempDir, std::path::PathBuf, Keystore) {
+        let dir = tempfile::tempdir().expect("directory");
+        let (path, keystore) =
+            (dir.path().join("log.redb"), Keystore::open(dir.path(), None).expect("keystore"));
+        (dir, path, keystore)
+    }
+
     async fn indexes(log: &mut Log) -> Vec<u64> {
         log.try_get_log_entries(..).await.expect("read").iter().map(RaftEntry::index).collect()
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn what_was_confirmed_is_there_after_opening_again() {
-        let dir = tempfile::tempdir().expect("folder");
-        let path = dir.path().join("log.redb");
-        let keystore = Keystore::open(dir.path(), None).expect("vault");
+        let (_dir, path, keystore) = scratch();
         let mut log = Log::open(&path, keystore.clone()).expect("open");
         assert_eq!(log.get_log_state().await.expect("state"), LogState::default());
         let vote = Vote::new(3, gantry_model::id::NodeId::from_random([1; 17]));
@@ -551,9 +557,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_log_that_lost_everything_is_blank() {
-        let dir = tempfile::tempdir().expect("folder");
-        let path = dir.path().join("log.redb");
-        let keystore = Keystore::open(dir.path(), None).expect("vault");
+        let (_dir, path, keystore) = scratch();
         let mut log = Log::open(&path, keystore.clone()).expect("open");
         assert!(log.is_blank());
         log.save_vote(&Vote::new(3, gantry_model::id::NodeId::from_random([1; 17]))).await.expect("vote");
@@ -569,9 +573,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_changed_vote_is_refused() {
-        let dir = tempfile::tempdir().expect("folder");
-        let path = dir.path().join("log.redb");
-        let keystore = Keystore::open(dir.path(), None).expect("vault");
+        let (_dir, path, keystore) = scratch();
         let mut log = Log::open(&path, keystore.clone()).expect("open");
         log.save_vote(&Vote::new(3, gantry_model::id::NodeId::from_random([1; 17]))).await.expect("vote");
         drop(log);
@@ -586,9 +588,7 @@ mod tests {
 
     #[test]
     fn a_log_of_a_newer_format_is_refused() {
-        let dir = tempfile::tempdir().expect("folder");
-        let path = dir.path().join("log.redb");
-        let keystore = Keystore::open(dir.path(), None).expect("vault");
+        let (_dir, path, keystore) = scratch();
         drop(Log::open(&path, keystore.clone()).expect("open"));
         let database = create(&path).expect("database");
         let transaction = database.begin_write().expect("write");
