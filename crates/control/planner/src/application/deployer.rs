@@ -9,6 +9,7 @@ use crate::edit;
 use crate::error::ValidationError;
 use crate::ids::Ids;
 use crate::object::Object;
+use crate::orchestrator;
 use crate::resource::Typed;
 use crate::state::State;
 use crate::write::{self, Target};
@@ -181,6 +182,8 @@ impl Step<'_> {
                 stateful.filter(|service| service.spec.is_stateful()).map(|service| service.id.clone());
             // Forcing an update would restart the healthy members too.
             let current = rollout.services.get(key).filter(|_| stateful.is_none());
+            let current =
+                current.filter(|it| !(it.is_partly_stopped() && self.start_stopped(spec.services.get(*key))));
             stateful.inspect(|id| self.start_stopped_members(id));
             let is_needed = rollout.follows_change(key) || current.is_some_and(ServiceState::needs_restart);
             if let Some(wanted) = spec.services.get(*key).filter(|_| self.plan.changes.len() < MAX_WRITES) {
@@ -279,6 +282,26 @@ impl Step<'_> {
             // A change of the desired state cannot be rejected.
             drop(self.push(Change::Desire { task, state: gantry_model::task::TaskState::Remove }));
         }
+    }
+
+    /// Starts the stopped replicas of a service, unless the deployment replaces them anyway. Returns whether
+    /// it did. Forcing an update would restart the running replicas too.
+    fn start_stopped(&mut self, wanted: Option<&Component>) -> bool {
+        let is_unchanged = |wanted: &Component, old: &Service| {
+            let spec = match wanted.write {
+                Write::Scale(_) => &scaled(&old.spec, &wanted.spec),
+                _ => &wanted.spec,
+            };
+            !matches!(wanted.recreate, Recreate::Always | Recreate::Restart)
+                && old.staged_update.is_none()
+                && is_up_to_date(&self.state, &old.spec, spec)
+        };
+        let old =
+            wanted.and_then(|it| self.state.service_named(&it.spec.name).filter(|old| is_unchanged(it, old)));
+        let Some(old) = old else { return false };
+        let changes = orchestrator::start_stopped(&self.state, old, self.now, self.ids);
+        self.extend(changes);
+        true
     }
 
     /// Creates or updates a service unless it is already up to date.

@@ -233,6 +233,12 @@ impl ServiceState {
         self.is_compose && self.needs_restart()
     }
 
+    /// Returns whether some containers run, and all others were stopped by a user or have completed.
+    pub fn is_partly_stopped(&self) -> bool {
+        let stopped = self.stopped_by_user + self.completed;
+        self.needs_start() && !self.is_updating() && self.started > 0 && self.started + stopped >= self.wanted
+    }
+
     /// Returns whether the service uses the Compose lifecycle and a task has been restarted.
     pub fn has_restarted(&self) -> bool {
         self.is_compose && self.restarted > 0

@@ -4,11 +4,14 @@
 
 use super::restart::{self, Verdict};
 use super::{container, update};
+use crate::change::Change;
 use crate::constraint::Constraints;
 use crate::draft::{Draft, new_task};
 use crate::eligibility::{Fitness, fitness, is_lost};
+use crate::ids::Ids;
 use crate::index::{is_live, is_placed, wanted};
 use crate::live_migration::arrives;
+use crate::state::State;
 use crate::status::is_up_to_date;
 use crate::volume;
 use gantry_model::id::{NodeId, ServiceId};
@@ -17,6 +20,7 @@ use gantry_model::service::{FailureAction, Service};
 use gantry_model::task::{FirstStart, PendingCause, SlotKey, Task, TaskState};
 use gantry_resources::footprint::Footprint;
 use gantry_resources::rebalance::{self, Rebalance};
+use jiff::Timestamp;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -198,6 +202,21 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
         ..new_task(draft, service)
     };
     draft.put_task(task);
+}
+
+/// Returns the changes that start the replicas that a user has stopped or that have completed, and leave the
+/// others running.
+pub fn start_stopped(state: &State, service: &Service, now: Timestamp, ids: &mut Ids) -> Vec<Change> {
+    let mut draft = Draft::new(state, now, ids);
+    for (key, slot) in slots_of(&draft, &service.id, Task::slot_key) {
+        let is_stopped =
+            |task: &&Arc<Task>| task.is_stopped_by_user() || task.status.state == TaskState::Complete;
+        if let Some(current) = slot.current().filter(is_stopped) {
+            draft.desire(current, TaskState::Shutdown);
+            fill(&mut draft, service, &key, Some(&slot), Start::AfterOthers);
+        }
+    }
+    draft.finish().changes
 }
 
 /// Returns why a slot's next task must not be stopped for being unhealthy while it starts.

@@ -4,7 +4,6 @@
 //! of two databases can run only if both are on the same node and that node meets the backup service's
 //! constraints.
 
-use crate::application;
 use crate::constraint::Constraints;
 use crate::state::State;
 use crate::volume::{bound_node, locate_service};
@@ -43,9 +42,8 @@ impl Neighbors {
         // Services are created in dependency order, so some exist only in the application spec so far.
         let planned =
             state.resources().get::<Application>(stack).into_iter().flat_map(|it| it.spec.services.values());
-        let all = application::services(state, stack)
-            .map(|service| &service.spec)
-            .chain(planned.map(|it| &it.spec));
+        let all =
+            state.services_of_stack(stack).map(|service| &service.spec).chain(planned.map(|it| &it.spec));
         let mut rest: BTreeMap<&str, &ServiceSpec> =
             all.filter(|spec| !spec.mode.is_by_node()).map(|spec| (spec.name.as_str(), spec)).collect();
         let own = rest.remove(task.service_name.as_str())?;

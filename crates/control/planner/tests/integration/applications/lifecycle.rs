@@ -400,7 +400,7 @@ fn a_rename_is_noticed_as_a_second_writer_or_as_a_switch_to_other_data() {
 }
 
 #[test]
-fn starting_one_replica_never_takes_the_service_down() {
+fn starting_one_replica_leaves_the_others_running() {
     for (stopped, parallelism) in [(0, 1), (1, 1), (0, 0), (1, 0)] {
         let mut services = changed(stateless("web:1", RestartCondition::Any), |spec| {
             spec.mode = ServiceMode::Replicated { replicas: 2 };
@@ -409,6 +409,7 @@ fn starting_one_replica_never_takes_the_service_down() {
         spec.update_config.as_mut().expect("a configuration").parallelism = parallelism;
         let (mut cluster, app) = deployed(1, services.clone());
         let (first, task) = (containers(&cluster, &app), cluster.world.running(&app).remove(stopped));
+        let sibling = cluster.world.running(&app).remove(1 - stopped);
         let status = TaskStatus { condition: Some(TaskCondition::Stopped), ..task.status.clone() };
         cluster.world.apply(&[Change::Status { task: task.id.clone(), status }]);
         cluster.submit(services).expect("a deployment");
@@ -417,5 +418,7 @@ fn starting_one_replica_never_takes_the_service_down() {
             assert!(status.running_tasks > 0, "replica {stopped}, parallelism {parallelism}");
         });
         assert_eq!((ended.state, containers(&cluster, &app)), (DeploymentState::Succeeded, first));
+        let running = Vec::from_iter(cluster.world.running(&app).into_iter().map(|it| it.id.clone()));
+        assert!(running.len() == 2 && running.contains(&sibling.id) && !running.contains(&task.id));
     }
 }
