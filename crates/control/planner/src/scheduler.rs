@@ -517,6 +517,9 @@ pub fn waits_for_port(state: &State, task: &Task, holder: &Task) -> bool {
 
 /// Builds the "no suitable node" message, with the number of nodes that each filter rejected.
 fn explain(draft: &Draft<'_>, needs: &Requirements) -> String {
+    if let Some(name) = needs.starting_companion(&draft.state) {
+        return format!("waiting for service {name} to run, because this task joins its container");
+    }
     let (mut failures, mut full) = (Failures::default(), Vec::new());
     for node in draft.state.nodes().iter() {
         let seen = NodeWithLoad::new(&draft.state, node);

@@ -156,6 +156,16 @@ impl Requirements {
 }
 
 impl Requirements {
+    /// Returns a service that the task must run next to, and whose containers are all still starting.
+    pub fn starting_companion(&self, state: &State) -> Option<&str> {
+        let is_starting = |name: &&str| {
+            let tasks = state.service_named(name).into_iter().flat_map(|it| state.tasks_of_service(&it.id));
+            let furthest = tasks.filter(|task| is_live(task)).map(|task| task.status.state).max();
+            furthest.is_some_and(|state| (TaskState::Assigned..TaskState::Running).contains(&state))
+        };
+        self.kind.colocation.iter().map(String::as_str).find(is_starting)
+    }
+
     /// Returns whether the reservations fit in the given free CPU and memory.
     pub fn fit_into(&self, nano_cpus: i64, memory_bytes: i64) -> bool {
         (self.nano_cpus <= 0 || nano_cpus >= self.nano_cpus)
