@@ -152,6 +152,10 @@ fn there_and_back(nodes: &Nodes) {
     let old = nodes.docker(3).ok("ps -aq --latest");
     let refusal = nodes.docker(3).fails(&format!("run --rm --volumes-from {old} sample:1 true")).err;
     assert!(refusal.contains(&format!("volume data is on node {home}")), "{refusal}");
+    nodes.docker(1).ok("volume create --label com.docker.compose.volume=data data");
+    let refusal = nodes.docker(1).fails("run --rm -v data:/data sample:1 true").err;
+    assert!(refusal.contains("that Docker Compose created"), "{refusal}");
+    nodes.docker(1).ok("volume rm data");
     nodes.docker(3).ok("volume create data");
     let backup = nodes.docker(3).try_run(["run", "--rm", "-v", "data:/data", "sample:1", "true"]);
     assert!(backup.code == 0 && backup.err.contains("gets a separate volume"), "{backup:?}");

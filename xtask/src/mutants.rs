@@ -58,6 +58,7 @@ const GUARDS: &[Guard] = &[
     // Accidents of users, which the model does not have.
     guard("control/planner/src/application/data.rs", "second_writer", "None").by("a_rename_is_noticed"),
     guard("control/planner/src/application/data.rs", "switches", "Vec::new()").by("a_rename_is_noticed"),
+    guard("control/planner/src/volume/change.rs", "rename_refusal", "None").by("a_rename_is_noticed"),
     guard("control/planner/src/volume.rs", "elsewhere", "BTreeMap::new()").by("other_nodes_learn_where"),
     guard("control/planner/src/volume/local_path.rs", "records", "Vec::new()").by("only_a_local_directory"),
     guard("control/planner/src/orchestrator/slot.rs", "first_start", "None").by("only_the_first_start"),

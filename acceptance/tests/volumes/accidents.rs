@@ -6,6 +6,7 @@ use acceptance::suite::{Case, case};
 pub const CASES: &[Case<Fixture>] = &[
     case("a second writer is refused unless it is allowed", second_writer),
     case("a mount point gets other data only if the user asks for it", switches),
+    case("stack deploy notices a renamed writer, and a lost anonymous volume is reported", stack_rename),
 ];
 
 fn named(service: &str, volume: &str) -> String {
@@ -58,7 +59,11 @@ fn switches(fixture: &Fixture) {
     let warnings = fixture.up(&named("db", "new"));
     assert!(warnings.contains("will not see the data in app_old at /data"), "{warnings}");
     fixture.exec("db", &["touch", "/data/new"]);
-    assert_refused(fixture, &["rollback"], &["will not see the data in app_new at /data", "--yes"]);
+    assert_refused(
+        fixture,
+        &["rollback"],
+        &["not see the data in app_new at /data, but that in app_old", "--yes"],
+    );
     assert_eq!(files("db"), "new");
     fixture.done(&["rollback", "--yes"]);
     assert_eq!(files("db"), "old");
@@ -84,4 +89,28 @@ fn switches(fixture: &Fixture) {
     assert_eq!(files("db"), "row");
     assert_eq!(fixture.try_up(&anonymous("pg", "/data"), &["--remove-orphans", "--yes"]).code, 0);
     assert_eq!(files("pg"), "");
+}
+
+fn stack_rename(fixture: &Fixture) {
+    let docker = fixture.nodes.docker(1);
+    fixture.up(&anonymous("old", "/data"));
+    fixture.done(&["down"]);
+    let created =
+        docker.try_run(["service", "create", "-d", "--no-resolve-image", "--name", "app_old", "sample:1"]);
+    assert!(created.code == 0 && created.err.contains("will not see the data in app_old_"), "{created:?}");
+
+    docker.ok(&format!("swarm init --advertise-addr {}", fixture.nodes.address(1)));
+    let deploy = |flags: &str, file: String| {
+        let path = fixture.write("stack.yaml", &file);
+        format!("stack deploy --resolve-image never {flags} -c {} shop", path.display())
+    };
+    docker.ok(&deploy("-d", named("db", "data")));
+    let refusal = docker.fails(&deploy("-d", named("pg", "data"))).err;
+    assert!(refusal.contains("service shop_db already runs") && refusal.contains("--prune"), "{refusal}");
+    docker.ok(&deploy("-d --prune", named("pg", "data")));
+    for setting in ["environment: [ROLE=worker]", "deploy: {labels: [gantry.shared-volumes=true]}"] {
+        let file = named("other", "data").replace("{image", &format!("{{{setting}, image"));
+        docker.ok(&deploy("-d", file));
+        docker.ok("service rm shop_other");
+    }
 }

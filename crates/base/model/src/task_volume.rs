@@ -16,6 +16,9 @@ pub const CACHE_LABEL: &str = "gantry.cache";
 /// Service label that, when `false`, lets a service move away from the directories that it bind-mounts.
 pub const PIN_LABEL: &str = "gantry.pin";
 
+/// Service label that lets an identical service of the same stack write to the same local volume if `true`.
+pub const SHARED_VOLUMES_LABEL: &str = "gantry.shared-volumes";
+
 /// Label that reserves disk space for a volume without limiting its size.
 pub const SIZE_LABEL: &str = "gantry.size";
 

@@ -279,10 +279,13 @@ pub const GROUPS: &[Group] = &[
             "Selects how restarts, health checks and rollbacks work. Services deployed with `gantry up` \
              default to `compose`. All other services default to `swarm`"),
     ] },
-    Group { title: "Bind mounts", applies_to: "services", guide: "guides/volumes.md", labels: &[
+    Group { title: "Volumes and bind mounts", applies_to: "services", guide: "guides/volumes.md", labels: &[
         label("gantry.pin", &[], "false",
             "Whether a writable directory on a local disk pins a service from `service create` or `stack deploy` \
              to its node. Default: `true`"),
+        label("gantry.shared-volumes", &[], "true",
+            "Whether `stack deploy` may create the service although an identical one writes to the same local \
+             volume. Default: `false`"),
     ] },
     Group { title: "QoS classes", applies_to: "services", guide: "guides/qos-classes.md", labels: &[
         label("gantry.class", &["class"], "video",

@@ -5,7 +5,6 @@ use super::services;
 use crate::state::State;
 use crate::volume::change::{self, Switch};
 use gantry_model::job::is_job;
-use gantry_model::reference::Reference;
 use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::task::TaskState;
 use gantry_resources::application::api::DeployRequest;
@@ -73,7 +72,10 @@ impl<'a> Proposal<'a> {
     pub fn second_writer(self) -> Option<SecondWriter<'a>> {
         if self.deployed().next().is_none() {
             let others = self.state.persistent_services().filter(|other| !other.spec.is_stopped());
-            return others.flat_map(|other| self.specs().filter_map(|new| duplicate(new, other))).next();
+            let duplicate = |service, writer: &'a Service| {
+                Some(SecondWriter { service, writer, data: change::common_volume(service, &writer.spec)? })
+            };
+            return others.flat_map(|other| self.specs().filter_map(move |new| duplicate(new, other))).next();
         }
         let orphans = self.deployed().filter(|it| !self.is_defined(&it.spec.name) && !self.is_removed(it));
         let conflict = |writer: &'a Service, service: &'a ServiceSpec| {
@@ -122,16 +124,4 @@ fn has_completed(state: &State, service: &Service) -> bool {
         && !is_job(&service.spec)
         && states().all(TaskState::is_terminal)
         && states().any(|state| state == TaskState::Complete)
-}
-
-/// Returns the conflict if both services run the same image, in any version, on the same local volume.
-fn duplicate<'a>(service: &'a ServiceSpec, writer: &'a Service) -> Option<SecondWriter<'a>> {
-    let repository = |spec: &ServiceSpec| {
-        Some(Reference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?.repository())
-    };
-    let mounts = service.task_template.mounts().iter().filter(|mount| mount.is_node_bound());
-    let local = (&service.writable_data(mounts) & &service.common_data(&writer.spec)).pop_first();
-    let data =
-        local.filter(|_| repository(service).is_some_and(|own| Some(own) == repository(&writer.spec)))?;
-    Some(SecondWriter { service, writer, data })
 }

@@ -3,8 +3,10 @@
 use super::record;
 use crate::state::State;
 use gantry_model::container::{Mount, clean_path};
-use gantry_model::service::{Service, ServiceMode, ServiceSpec};
-use gantry_model::task_volume::Replica;
+use gantry_model::job::is_job;
+use gantry_model::reference::Reference;
+use gantry_model::service::{LABEL_STACK, Service, ServiceMode, ServiceSpec};
+use gantry_model::task_volume::{Replica, SHARED_VOLUMES_LABEL};
 use gantry_resources::application::LABEL_SERVICE;
 use gantry_resources::footprint::Footprint;
 use gantry_resources::volume::Volume;
@@ -89,6 +91,8 @@ pub struct Switch {
     pub mount_point: String,
     /// The volume or host path that has the data.
     pub data: String,
+    /// The volume or host path that the new spec names instead, if any.
+    pub replacement: Option<String>,
     /// Whether the new spec mounts something else there.
     pub is_replaced: bool,
     /// Whether the user has asked for this, by naming another volume or by removing a named one.
@@ -98,17 +102,18 @@ pub struct Switch {
 impl Switch {
     fn implicit(spec: &ServiceSpec, mount: &Mount, data: String) -> Self {
         let (service, mount_point) = (spec.name.clone(), mount.target.clone());
-        Self { service, mount_point, data, is_replaced: true, is_explicit: false }
+        Self { service, mount_point, data, replacement: None, is_replaced: true, is_explicit: false }
     }
 }
 
 impl fmt::Display for Switch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { service, mount_point, data, .. } = self;
+        let Self { service, mount_point, data, replacement, .. } = self;
+        let instead = replacement.as_ref().map(|name| format!(", but that in {name}")).unwrap_or_default();
         write!(
             f,
-            "service {service} will not see the data in {data} at {mount_point}. The data remains there and is \
-             not copied. To keep using it, mount {data} at {mount_point}"
+            "service {service} will not see the data in {data} at {mount_point}{instead}. The data remains in {data} \
+             and is not copied. To keep using it, mount {data} at {mount_point}"
         )
     }
 }
@@ -121,6 +126,7 @@ pub fn switches(state: &State, old: &Service, new: &ServiceSpec) -> Vec<Switch> 
     let switch = |(data, mount): (Data<'_>, Option<&Mount>)| Switch {
         service: new.name.clone(),
         mount_point: data.mount_point.to_owned(),
+        replacement: mount.filter(|it| !it.is_anonymous()).map(|it| it.source.clone()),
         is_replaced: mount.is_some() || inherits,
         is_explicit: match mount {
             // Two services that merely use the same path need not be related.
@@ -160,6 +166,74 @@ pub(crate) fn stateful_switches(
     empty_volumes(state, spec).into_iter().filter_map(switch).collect()
 }
 
+/// Splits `SERVICE_HASH_1`, the name of a first replica's anonymous volume. Under `gantry up`, the hash is
+/// that of the mount point.
+fn parts(volume: &str) -> Option<(&str, &str)> {
+    volume.strip_suffix("_1")?.rsplit_once('_')
+}
+
+/// Warns if a service from `service create` or `stack deploy` does not get the anonymous volume that an
+/// earlier service of its name has left.
+pub fn leftover_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let is_own = |(service, hash): (&str, &str)| {
+        service == spec.name && hash.len() >= 8 && hash.bytes().all(|digit| digit.is_ascii_hexdigit())
+    };
+    let is_mounted = |name: &str| spec.task_template.mounts().iter().any(|mount| mount.source == name);
+    let mut names = state.resources().all::<Volume>().map(|record| &record.metadata.name);
+    let name =
+        names.find(|name| parts(name).is_some_and(is_own) && has_data(state, name) && !is_mounted(name))?;
+    Some(format!(
+        "service {} will not see the data in {name}, an anonymous volume of an earlier service with that name. \
+         To keep using it, mount it by name",
+        spec.name
+    ))
+}
+
+/// Returns the reason to refuse a new service of a stack that is probably an existing one under another name.
+///
+/// `docker stack deploy` sends one service at a time and keeps those that are no longer in the file, so only
+/// their similarity reveals a rename.
+pub fn rename_refusal(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let is_allowed = spec.labels.get(SHARED_VOLUMES_LABEL).is_some_and(|value| value == "true");
+    let stack = spec.labels.get(LABEL_STACK).filter(|_| !is_allowed && runs_continuously(spec))?;
+    let twins = state
+        .services_of_stack(stack)
+        .filter(|it| it.spec.name != spec.name && runs_continuously(&it.spec) && is_twin(spec, &it.spec));
+    let (other, data) =
+        twins.filter_map(|it| Some((&it.spec.name, common_volume(spec, &it.spec)?))).next()?;
+    Some(format!(
+        "service {} would write to {data}, but service {other} already runs the same command on it. If you \
+         renamed that service, remove it first, for example with `docker stack deploy --prune`. If both can \
+         safely write to it, set the service label {SHARED_VOLUMES_LABEL}=true on both",
+        spec.name
+    ))
+}
+
+fn runs_continuously(spec: &ServiceSpec) -> bool {
+    !spec.is_stopped() && !spec.mode.is_job() && !is_job(spec)
+}
+
+/// Returns whether two services differ in nothing that would tell deliberate copies apart.
+fn is_twin(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let [one, other] = [one, other].map(|spec| {
+        let mut container = spec.task_template.container_spec.clone().unwrap_or_default();
+        // The image is compared without its version.
+        (container.image, container.image_id, container.pull_auth) = Default::default();
+        (container, &spec.task_template.placement.constraints, spec.ports())
+    });
+    one == other
+}
+
+/// Returns a local volume on which both services run the same image, in any version.
+pub(crate) fn common_volume(one: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
+    let repository = |spec: &ServiceSpec| {
+        Some(Reference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?.repository())
+    };
+    let mounts = one.task_template.mounts().iter().filter(|mount| mount.is_node_bound());
+    let local = (&one.writable_data(mounts) & &one.common_data(other)).pop_first();
+    local.filter(|_| repository(one).is_some_and(|own| Some(own) == repository(other)))
+}
+
 /// Returns the anonymous volumes that an application without services would leave behind: those of a renamed
 /// service, and those whose mount point the image has changed. `is_other` recognizes the names of services
 /// that keep their volumes.
@@ -169,10 +243,6 @@ pub(crate) fn anonymous_switches(
     specs: &[&ServiceSpec],
     is_other: impl Fn(&str) -> bool,
 ) -> Vec<Switch> {
-    /// Splits `SERVICE_HASH_1`, which is how `gantry up` names them. The hash is that of the mount point.
-    fn parts(volume: &str) -> Option<(&str, &str)> {
-        volume.strip_suffix("_1")?.rsplit_once('_')
-    }
     let used: BTreeSet<String> =
         specs.iter().flat_map(|spec| spec.writable_data(spec.task_template.mounts())).collect();
     let prefix = format!("{application}_");

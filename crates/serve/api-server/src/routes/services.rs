@@ -28,6 +28,7 @@ use gantry_model::http_ingress;
 use gantry_model::service::{LogDriver, Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
 use gantry_model::{function, job, team};
 use gantry_planner::status::service_status;
+use gantry_planner::volume::change;
 use gantry_rbac::{Kind, Verb};
 use gantry_telemetry::span;
 use http::StatusCode;
@@ -125,6 +126,7 @@ async fn create(
     prepare(&daemon, &call, &mut spec).await?;
     ignored.extend(without_effect(&spec));
     ignored.extend(routing_warnings(&daemon, &spec));
+    ignored.extend(check_data(&daemon, &principal, &spec).await?);
     let named = !spec.name.is_empty();
     let mut attempt = 0;
     let cluster = daemon.cluster.on_behalf_of(span::current());
@@ -143,6 +145,23 @@ async fn create(
     ignored.extend(warnings);
     let warnings = (!ignored.is_empty()).then_some(ignored);
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id, "Warnings": warnings }))
+}
+
+/// Refuses a new service that is probably a renamed writer, and warns about data that it does not inherit.
+async fn check_data(
+    daemon: &Daemon,
+    principal: &Principal,
+    spec: &ServiceSpec,
+) -> Result<Option<String>, ApiError> {
+    let Some(known) = daemon.cluster.known_state() else { return Ok(None) };
+    // This manager may not know yet that `--prune` has removed the other service.
+    if change::rename_refusal(&known, spec).is_some()
+        && let Some(reason) = change::rename_refusal(&*daemon.cluster.state().await?, spec)
+    {
+        return Err(ApiError::conflict(reason));
+    }
+    // The volume may be another team's.
+    Ok(change::leftover_warning(&known, spec).filter(|_| principal.is_unlimited()))
 }
 
 /// Returns warnings for settings that nodes accept but ignore.
@@ -184,7 +203,6 @@ fn unknown_labels(spec: &ServiceSpec) -> Vec<String> {
             && ![
                 gantry_model::service::LIFECYCLE_LABEL,
                 job::SINGLETON_LABEL,
-                gantry_model::task_volume::PIN_LABEL,
                 gantry_model::qos_class::LABEL,
                 gantry_model::fault::EXEMPT_LABEL,
             ]

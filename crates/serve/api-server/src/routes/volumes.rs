@@ -1,7 +1,7 @@
 //! The `/volumes` endpoints and volume snapshots.
 
 use super::cluster_volumes;
-use crate::daemon::Shared;
+use crate::daemon::{Daemon, Shared};
 use crate::routing::{Routes, get, post};
 use axum::extract::Path;
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumeUpdateBody, VolumesPruned};
@@ -13,7 +13,9 @@ use gantry_engine::{Snapshot, VolumeRequest, VolumeView};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::qos_class;
 use gantry_planner::usage::Scope;
+use gantry_planner::volume::Elsewhere;
 use gantry_rbac::{Kind, Operation, Verb};
+use gantry_resources::application::LABEL_VOLUME;
 use http::StatusCode;
 
 pub(super) fn routes() -> Routes {
@@ -97,7 +99,9 @@ async fn remove(
     // As in Docker, `force` does not remove a volume that is in use. It only overrides potential uses, such
     // as a rollback.
     let scope = if force { Scope::Current } else { Scope::Named };
-    if volumes.inspect(&name).await.is_ok() {
+    if is_separate(&daemon, &name).await {
+        // Services use the volume on another node.
+    } else if volumes.inspect(&name).await.is_ok() {
         match daemon
             .cluster
             .release_volumes(&[name.clone()].into(), scope)
@@ -128,6 +132,25 @@ async fn remove(
     volumes.remove(&name, force).await?;
     daemon.cluster.report_volumes().await;
     stream::empty(StatusCode::NO_CONTENT)
+}
+
+/// Docker Compose creates all of a project's volumes before any container, without the user's asking.
+pub(super) async fn is_empty_compose_volume(daemon: &Daemon, name: &str) -> bool {
+    let volume = daemon.engine.volumes.get(name).ok();
+    let volume = volume
+        .filter(|it| it.labels.contains_key(LABEL_VOLUME) && it.driver == "local" && it.options.is_empty());
+    let Some(volume) = volume else { return false };
+    let is_empty = move || std::fs::read_dir(volume.mountpoint).is_ok_and(|mut files| files.next().is_none());
+    gantry_task::spawn_blocking(is_empty).await.unwrap_or(false)
+}
+
+/// Returns whether Docker Compose has created an empty volume in place of one that is on another node.
+async fn is_separate(daemon: &Daemon, name: &str) -> bool {
+    if !is_empty_compose_volume(daemon, name).await {
+        return false;
+    }
+    let found = daemon.cluster.find_volumes(&[name.to_owned()]).await;
+    matches!(found.elsewhere.get(name), Some(Elsewhere::Node(_)))
 }
 
 async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {

@@ -8,6 +8,7 @@ use gantry_model::id::ServiceId;
 use gantry_model::job::{JobAction, is_job};
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_planner::offer::{self, Launch};
+use gantry_planner::volume::change;
 use gantry_planner::write::{self, Target};
 use gantry_planner::{Change, Ids, Object, edit, find, job, validate};
 
@@ -55,9 +56,8 @@ pub async fn update(
         };
         updated.trace.clone_from(&trace);
         let mut warnings = validate::service_warnings(state, &updated.spec);
-        let switches = gantry_planner::volume::change::switches(state, &service, &updated.spec);
-        warnings
-            .extend(switches.iter().filter(|it| it.is_replaced || !it.is_explicit).map(ToString::to_string));
+        // An image may declare a volume where a mount was removed, so every switch can mean empty data.
+        warnings.extend(change::switches(state, &service, &updated.spec).iter().map(ToString::to_string));
         if is_job(&service.spec) && !is_job(&updated.spec) {
             warnings.push(format!(
                 "{} is no longer a job. It is now a regular service, so its containers run continuously",

@@ -397,6 +397,14 @@ fn a_rename_is_noticed_as_a_second_writer_or_as_a_switch_to_other_data() {
         spec.task_template.container_spec.as_mut().expect("a container").mounts[0].source += "2";
     };
     assert_eq!(check(rename_volume, Vec::new()), (None, vec!["data".into()]));
+
+    let is_refused = |change: fn(&mut ServiceSpec)| {
+        let mut spec = ServiceSpec { name: "renamed".into(), ..old.clone() };
+        change(&mut spec);
+        gantry_planner::volume::change::rename_refusal(&cluster.world.state, &spec).is_some()
+    };
+    assert!(is_refused(|_| ()) && !is_refused(rename_volume));
+    assert!(!is_refused(|spec| spec.task_template.placement.constraints.push("node.role==worker".into())));
 }
 
 #[test]

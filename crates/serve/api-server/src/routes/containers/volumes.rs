@@ -3,6 +3,7 @@
 
 use crate::daemon::Daemon;
 use crate::routes::jobs::refused;
+use crate::routes::volumes::is_empty_compose_volume;
 use gantry_auth::Principal;
 use gantry_auth::resource::Resource;
 use gantry_http_server::ApiError;
@@ -33,6 +34,13 @@ pub(super) async fn check(
                     "volume {name} is on node {host}, so this container would get an empty one. Run the \
                      container with `gantry --node {host}`. To use a separate volume on this node, create it \
                      first with `gantry volume create {name}`"
+                )));
+            }
+            Some(Elsewhere::Node(host)) if is_empty_compose_volume(daemon, &name).await => {
+                return Err(ApiError::conflict(format!(
+                    "volume {name} is on node {host}, and the one that Docker Compose created on this node is \
+                     empty. Use `gantry compose run`, which selects the node. To use a separate volume on this \
+                     node, remove this one and create it with `gantry volume create {name}`"
                 )));
             }
             Some(Elsewhere::Node(host)) if principal.is_unlimited() => warnings.push(format!(
