@@ -142,10 +142,13 @@ fn kept_container(bench: &Fixture) {
     compose("start");
     await_run(5);
     assert_eq!(bench.done(&["logs", "--no-log-prefix", "web"]), log(5));
-    wait::until("the follower has printed each line once", WAIT_TIMEOUT, || {
-        let followed = fs::read_to_string(bench.nodes.path("followed")).unwrap_or_default();
-        wait::that(followed.trim() == log(5), followed)
-    });
+    let await_follower = |runs: u32| {
+        wait::until("the follower has printed each line once", WAIT_TIMEOUT, || {
+            let followed = fs::read_to_string(bench.nodes.path("followed")).unwrap_or_default();
+            wait::that(followed.trim() == log(runs), followed)
+        });
+    };
+    await_follower(5);
     // Each line belongs to one task. The first version's container has been removed with its task.
     let lines = docker.ok("service logs --raw app_web");
     let mut lines = Vec::from_iter(lines.lines());
@@ -156,7 +159,7 @@ fn kept_container(bench: &Fixture) {
     assert_eq!(docker.ok(&format!("service logs --raw --tail 1 {previous}")), "4");
     compose("restart");
     await_run(6);
-
+    await_follower(6);
     assert_eq!(bench.done(&["ps", "-aq", "web"]), id);
 
     bench.done(&["up", "--force-recreate"]);

@@ -66,6 +66,8 @@ struct Writer {
     runs: Vec<(String, String)>,
     /// Whether another task has taken the container over, and is about to start it.
     has_next_run: bool,
+    /// Whether the container's task is running, as far as the managers know.
+    is_running: bool,
     order: (String, i64, String),
 }
 
@@ -102,6 +104,8 @@ pub async fn until<T>(
     let (width, nodes) = (width(name, arguments, context).await?, Nodes::read(context).await?);
     let mut all = writers(name, arguments, context).await?;
     let (mut result, mut known, mut followed) = (None, BTreeMap::new(), FuturesUnordered::new());
+    // The tasks whose streams have ended, each with the run that was printed.
+    let mut idle = BTreeMap::new();
     tokio::pin!(end);
     loop {
         for writer in all {
@@ -109,17 +113,40 @@ pub async fn until<T>(
             // A stream ends with its run. After a restart, continue where that run has ended.
             let since = match known.insert(writer.id.clone(), last.clone()) {
                 None => None,
-                Some((task, _)) if task == last.0 => continue,
+                Some((task, _)) if task == last.0 => {
+                    let ended: Option<&Run> = idle.get(&task).filter(|_| writer.is_running);
+                    let Some(ended) = ended else { continue };
+                    // `docker restart` and `docker start` begin another run within the same task.
+                    let now =
+                        last_run(&writer, &nodes).await.filter(|now| now.started_at != ended.started_at);
+                    let Some(now) = now else { continue };
+                    // A stream can end before its node has recorded the exit.
+                    let end = if ended.finished_at > ended.started_at {
+                        ended.finished_at
+                    } else {
+                        now.finished_at
+                    };
+                    idle.remove(&task);
+                    Some(end.to_string())
+                }
                 Some(seen) => Some(writer.runs.iter().find(|it| it.0 == seen.0).unwrap_or(&seen).1.clone()),
             };
             let nodes = &nodes;
-            followed.push(async move { print(&writer, since, width, arguments, nodes).await });
+            let task = last.0.clone();
+            followed.push(async move {
+                let before = last_run(&writer, nodes).await;
+                print(&writer, since, width, arguments, nodes).await?;
+                let run = before.zip(last_run(&writer, nodes).await);
+                Ok::<_, Error>(
+                    run.map(|(before, after)| (task, Run { started_at: before.started_at, ..after })),
+                )
+            });
         }
         if result.is_some() && followed.is_empty() {
             return Ok(result);
         }
         tokio::select! {
-            Some(ended) = followed.next() => ended?,
+            Some(ended) = followed.next() => idle.extend(ended?),
             ended = &mut end, if result.is_none() => result = Some(ended?),
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
@@ -161,6 +188,7 @@ async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result
             has_terminal: service.flag("Spec.TaskTemplate.ContainerSpec.TTY"),
             runs: runs.iter().map(run).collect(),
             has_next_run: runs.len() < all.len(),
+            is_running: task.text("Status.State") == "running",
             order: (key.to_owned(), task.int("Slot"), task.text("CreatedAt").to_owned()),
         })
     };
@@ -172,6 +200,22 @@ async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result
 
 fn container_id(task: &Value) -> &str {
     task.text("Status.ContainerStatus.ContainerID")
+}
+
+/// When a container last started and last exited, by the clock of its node.
+struct Run {
+    started_at: jiff::Timestamp,
+    finished_at: jiff::Timestamp,
+}
+
+/// Returns `None` if the container's node cannot tell, or another task has taken the container over.
+async fn last_run(writer: &Writer, nodes: &Nodes) -> Option<Run> {
+    let path = format!("/containers/{}/json", segment(&writer.id));
+    let container: Value = nodes.at(&writer.node).client.get(&path).await.ok()?;
+    let task = container.at("Config.Labels").get("com.docker.swarm.task.id")?;
+    writer.runs.last().filter(|(id, _)| task == id)?;
+    let time = |field| container.text(field).parse().ok();
+    Some(Run { started_at: time("State.StartedAt")?, finished_at: time("State.FinishedAt")? })
 }
 
 /// Prints a container's log, or all of it after `resume_at`.
