@@ -56,7 +56,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-cri", &["model", "linux", "task", "runtime", "plugin", "images", "engine"]),
     ("gantry-builder", &["model", "http-client", "dockerfile", "linux", "images", "engine", "task"]),
     ("gantry-registry", &["model", "http-client", "credentials", "images", "s3", "task"]),
-    ("gantry-cluster", &["model", "linux", "http-client", "planner", "rbac", "task", "resources"]),
+    (
+        "gantry-cluster",
+        &["model", "database", "linux", "http-client", "planner", "rbac", "task", "resources"],
+    ),
     (
         "gantry-migration",
         &[

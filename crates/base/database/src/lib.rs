@@ -40,8 +40,10 @@ pub use journal::Journal;
 use parking_lot::{Mutex, MutexGuard};
 use redb::{ReadTransaction, ReadableDatabase, WriteTransaction};
 use rustix::fs::{FallocateFlags, fallocate};
+use std::cell::Cell;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 /// A result whose error defaults to [`redb::Error`].
 pub type Result<T, E = redb::Error> = std::result::Result<T, E>;
@@ -90,7 +92,10 @@ impl Database {
             std::fs::rename(&half, path)?;
         }
         let file = path.to_owned();
-        let open = move || Ok(redb::Database::builder().set_cache_size(cache).create(&file)?);
+        let open = move || {
+            let create = || redb::Database::builder().set_cache_size(cache).create(&file);
+            Ok(explain_panic(&file, "Restore the file from a backup", create)?)
+        };
         Self::with(path, Box::new(open))
     }
 
@@ -190,6 +195,29 @@ fn commit<T, E: From<redb::Error>>(
     let result = change(&transaction)?;
     transaction.commit().map_err(redb::Error::from)?;
     Ok(result)
+}
+
+/// Runs `open`, which opens or checks the redb file at `path`. If it panics, prints the path and `remedy`
+/// after the panic message.
+///
+/// redb trusts a file that was closed cleanly, and can panic on a damaged one. A release build then aborts,
+/// so there is no error to return.
+pub fn explain_panic<T>(path: &Path, remedy: &str, open: impl FnOnce() -> T) -> T {
+    thread_local!(static EXPLANATION: Cell<Option<String>> = const { Cell::new(None) });
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let previous = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            previous(panic);
+            if let Ok(Some(explanation)) = EXPLANATION.try_with(Cell::take) {
+                eprintln!("{explanation}");
+            }
+        }));
+    });
+    EXPLANATION.set(Some(format!("failed to open {}: the file is damaged. {remedy}", path.display())));
+    let result = open();
+    EXPLANATION.set(None);
+    result
 }
 
 #[cfg(test)]

@@ -65,3 +65,15 @@ fn what_was_acknowledged_outlives_a_kill() {
         }
     }
 }
+
+#[test]
+fn a_panic_while_opening_names_the_file_and_the_remedy() {
+    if std::env::var_os("PANIC_WHILE_OPENING").is_some() {
+        gantry_database::explain_panic(Path::new("a.redb"), "Wrong", || ());
+        gantry_database::explain_panic(Path::new("b.redb"), "Restore it", || panic!("simulated"));
+    }
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child.args(["--nocapture", "a_panic_while_opening"]).env("PANIC_WHILE_OPENING", "1");
+    let printed = String::from_utf8(child.output().unwrap().stderr).unwrap();
+    assert!(printed.contains("failed to open b.redb: the file is damaged. Restore it"), "{printed}");
+}

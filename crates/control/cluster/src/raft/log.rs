@@ -49,6 +49,10 @@ const MAX_APPEND_BYTES: usize = 1 << 20;
 /// File size in bytes above which the database is compacted on open.
 const COMPACTION_THRESHOLD: u64 = 32 << 20;
 
+/// What to do if the log is so damaged that the daemon cannot start.
+const PANIC_REMEDY: &str = "Move it to another directory and start the daemon. If the swarm has other managers, \
+    this one fetches a new copy from them. Otherwise, restore a backup with \"gantry swarm restore\"";
+
 /// redb cache size. The file is only read on open, so the 1 GB default would be wasted.
 const CACHE_BYTES: usize = 1 << 20;
 
@@ -124,9 +128,9 @@ impl Log {
             redb::DatabaseError::Storage(_) => Error::damaged(operation(), &error),
             _ => Error::from_cause(operation(), &error),
         };
-        let mut database = create(path).map_err(unusable)?;
         // redb verifies its checksums only after a crash. A changed vote or a missing entry would break Raft.
-        database.check_integrity().map_err(unusable)?;
+        let open = || create(path).and_then(|mut database| database.check_integrity().map(|_| database));
+        let mut database = gantry_database::explain_panic(path, PANIC_REMEDY, open).map_err(unusable)?;
         if std::fs::metadata(path).is_ok_and(|file| file.len() > COMPACTION_THRESHOLD)
             && let Err(error) = database.compact()
         {
