@@ -2,6 +2,9 @@
 //!
 //! A module imports another if it names it in a path that starts with `crate::` or with enough `super::`. A
 //! name that the crate root re-exports counts as the module that it comes from. Test code is exempt.
+//!
+//! A module that only declares submodules, which the crate root re-exports, groups them by subject. Each of
+//! them counts as a top-level module.
 
 use crate::root;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
@@ -34,23 +37,45 @@ pub fn check(sources: &[(PathBuf, String)], broken: &mut Vec<String>) {
 fn import_graph(files: &BTreeMap<&Path, &str>) -> Graph {
     let root = files.get(Path::new("lib.rs")).map(|text| product_tokens(text.parse().unwrap_or_default()));
     let root = root.unwrap_or_default();
-    let modules: BTreeSet<String> = keyword_operands(&root, "mod").map(|rest| rest[0].to_string()).collect();
+    // Each module's name, and the path of its file without the extension.
+    let mut modules: BTreeMap<String, PathBuf> = BTreeMap::new();
+    for name in keyword_operands(&root, "mod").map(|rest| rest[0].to_string()) {
+        let members = group_members(files, &name);
+        modules.extend(members.iter().map(|member| (member.clone(), Path::new(&name).join(member))));
+        modules.extend(members.is_empty().then(|| (name.clone(), name.into())));
+    }
     let mut origins: BTreeMap<String, &String> =
-        modules.iter().map(|module| (module.clone(), module)).collect();
+        modules.keys().map(|module| (module.clone(), module)).collect();
     for rest in keyword_operands(&root, "use") {
         let names = identifiers(rest.iter().take_while(|token| !is_punct(token, ';')).cloned());
         let mut names = names.into_iter().skip_while(|name| name == "crate" || name == "self");
-        if let Some(module) = names.next().and_then(|first| modules.get(&first)) {
-            origins.extend(names.filter(|name| !modules.contains(name)).map(|name| (name, module)));
+        if let Some((module, _)) = names.next().and_then(|first| modules.get_key_value(&first)) {
+            origins.extend(names.filter(|name| !modules.contains_key(name)).map(|name| (name, module)));
         }
     }
-    let imports = |module: &String| {
+    let imports = |(module, path): (&String, &PathBuf)| {
         let mut names = BTreeSet::new();
-        visit_file(files, Path::new(module), &mut names);
-        let targets = names.iter().filter_map(|name| origins.get(name).copied());
+        visit_file(files, path, &mut names);
+        // A path through a group counts as an import of all of its members.
+        let grouped = modules.iter().filter(|(_, path)| names.iter().any(|name| path.starts_with(name)));
+        let targets =
+            names.iter().filter_map(|name| origins.get(name).copied()).chain(grouped.map(|it| it.0));
         (module.clone(), targets.filter(|target| *target != module).cloned().collect())
     };
     modules.iter().map(imports).collect()
+}
+
+/// Returns the submodules of a top-level module that has nothing else, if the crate root re-exports from it.
+fn group_members(files: &BTreeMap<&Path, &str>, name: &str) -> Vec<String> {
+    let is_exported =
+        files.get(Path::new("lib.rs")).is_some_and(|it| it.contains(&format!("pub use {name}::")));
+    let text = files.get(Path::new(&format!("{name}.rs"))).filter(|_| is_exported).unwrap_or(&"");
+    let items = text.lines().filter(|line| !line.is_empty() && !line.starts_with("//"));
+    let member = |line: &str| {
+        let rest = line.strip_prefix("pub mod ").or(line.strip_prefix("pub(crate) mod "))?;
+        Some(rest.strip_suffix(';')?.to_owned())
+    };
+    items.map(member).collect::<Option<_>>().unwrap_or_default()
 }
 
 fn visit_file(files: &BTreeMap<&Path, &str>, module: &Path, names: &mut BTreeSet<String>) {
@@ -80,6 +105,15 @@ fn visit(files: &BTreeMap<&Path, &str>, module: &Path, tokens: TokenStream, name
             }
             _ => {
                 names.extend(after_root(rest, module.iter().count()).map(first_segments).unwrap_or_default());
+                // In a group, one `super` fewer reaches the other members.
+                let top = module.iter().next().and_then(|name| name.to_str()).unwrap_or_default();
+                if matches!(first, TokenTree::Ident(name) if name == "super")
+                    && !group_members(files, top).is_empty()
+                {
+                    names.extend(
+                        after_root(rest, module.iter().count() - 1).map(first_segments).unwrap_or_default(),
+                    );
+                }
                 tail
             }
         };
@@ -198,6 +232,22 @@ mod tests {
             cycles_with(&[("b.rs", "mod sub;"), ("b/sub.rs", "use super::super::c::C;")]),
             [["a", "b", "c"]]
         );
+    }
+
+    #[test]
+    fn the_members_of_a_group_count_separately() {
+        let group = |x, y| {
+            let files =
+                [("b.rs", "//! Subject.\npub mod x;\npub(crate) mod y;"), ("b/x.rs", x), ("b/y.rs", y)];
+            cycles_with(
+                &[&files[..], &[("a.rs", "use crate::x::X;"), ("lib.rs", "mod a; mod b; pub use b::x;")]]
+                    .concat(),
+            )
+        };
+        assert!(group("", "use crate::a::A;").is_empty());
+        assert_eq!(group("use crate::y::Y;", "use crate::a::A;"), [["a", "x", "y"]]);
+        assert_eq!(group("use crate::b::y::Y;", "use super::super::a::A;"), [["a", "x", "y"]]);
+        assert_eq!(group("use super::y::Y;", "use crate::x::X;"), [["x", "y"]]);
     }
 
     #[test]

@@ -33,36 +33,43 @@ const fn guard(file: &'static str, function: &'static str, result: &'static str)
 
 const GUARDS: &[Guard] = &[
     // A service never runs without its data.
-    guard("control/planner/src/volume.rs", "locate", "Ok(None)"),
-    guard("control/planner/src/volume.rs", "claim", "()"),
-    guard("control/planner/src/volume.rs", "observe", "()"),
-    guard("control/planner/src/volume.rs", "observe_volume", "()"),
-    guard("control/planner/src/volume/pin.rs", "nodes_of_path", "BTreeSet::new()"),
+    guard("control/planner/src/storage/volume.rs", "locate", "Ok(None)"),
+    guard("control/planner/src/storage/volume.rs", "claim", "()"),
+    guard("control/planner/src/storage/volume.rs", "observe", "()"),
+    guard("control/planner/src/storage/volume.rs", "observe_volume", "()"),
+    guard("control/planner/src/storage/volume/pin.rs", "nodes_of_path", "BTreeSet::new()"),
     guard("spec/resources/src/volume.rs", "host_path_records", "Vec::new()"),
-    guard("control/planner/src/usage.rs", "keep_records", "Vec::new()"),
-    guard("control/planner/src/volume.rs", "with_present_ids", "None"),
+    guard("control/planner/src/views/usage.rs", "keep_records", "Vec::new()"),
+    guard("control/planner/src/storage/volume.rs", "with_present_ids", "None"),
     // A move leaves exactly one authoritative copy.
     guard("base/model/src/volume_move.rs", "holds_tasks", "false"),
-    guard("control/planner/src/volume_move.rs", "users", "Vec::new()"),
-    guard("control/planner/src/volume_move.rs", "rebound", "None"),
-    guard("control/planner/src/volume_move.rs", "is_published", "true"),
+    guard("control/planner/src/storage/volume_move.rs", "users", "Vec::new()"),
+    guard("control/planner/src/storage/volume_move.rs", "rebound", "None"),
+    guard("control/planner/src/storage/volume_move.rs", "is_published", "true"),
     // A container and its successor never write at once.
-    guard("control/planner/src/orchestrator/update.rs", "is_exclusive", "false"),
+    guard("control/planner/src/planning/orchestrator/update.rs", "is_exclusive", "false"),
     guard("base/model/src/task_volume.rs", "waits_for", "false"),
     // Nothing that is referenced is deleted.
-    guard("control/planner/src/usage.rs", "volumes", "Users::new()"),
+    guard("control/planner/src/views/usage.rs", "volumes", "Users::new()"),
     // Compose's lifecycle.
-    guard("control/planner/src/orchestrator/update.rs", "rollback_hazard", "None"),
+    guard("control/planner/src/planning/orchestrator/update.rs", "rollback_hazard", "None"),
     guard("base/model/src/task.rs", "is_stopped_by_user", "false"),
-    guard("control/planner/src/orchestrator/container.rs", "last_user", "None").by("restarts_keep_each"),
+    guard("control/planner/src/planning/orchestrator/container.rs", "last_user", "None")
+        .by("restarts_keep_each"),
     // Accidents of users, which the model does not have.
-    guard("control/planner/src/application/data.rs", "second_writer", "None").by("a_rename_is_noticed"),
-    guard("control/planner/src/application/data.rs", "switches", "Vec::new()").by("a_rename_is_noticed"),
-    guard("control/planner/src/volume/change.rs", "rename_refusal", "None").by("a_rename_is_noticed"),
-    guard("control/planner/src/volume.rs", "elsewhere", "BTreeMap::new()").by("other_nodes_learn_where"),
-    guard("control/planner/src/volume/local_path.rs", "records", "Vec::new()").by("only_a_local_directory"),
-    guard("control/planner/src/orchestrator/slot.rs", "first_start", "None").by("only_the_first_start"),
-    guard("control/planner/src/volume.rs", "unconfirmed_writer", "None").by("is_reported_until_its_node"),
+    guard("control/planner/src/workloads/application/data.rs", "second_writer", "None")
+        .by("a_rename_is_noticed"),
+    guard("control/planner/src/workloads/application/data.rs", "switches", "Vec::new()")
+        .by("a_rename_is_noticed"),
+    guard("control/planner/src/storage/volume/change.rs", "rename_refusal", "None").by("a_rename_is_noticed"),
+    guard("control/planner/src/storage/volume.rs", "elsewhere", "BTreeMap::new()")
+        .by("other_nodes_learn_where"),
+    guard("control/planner/src/storage/volume/local_path.rs", "records", "Vec::new()")
+        .by("only_a_local_directory"),
+    guard("control/planner/src/planning/orchestrator/slot.rs", "first_start", "None")
+        .by("only_the_first_start"),
+    guard("control/planner/src/storage/volume.rs", "unconfirmed_writer", "None")
+        .by("is_reported_until_its_node"),
 ];
 
 impl Guard {

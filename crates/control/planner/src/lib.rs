@@ -7,21 +7,22 @@
 //!
 //! # Modules
 //!
-//! - State: [`object`], [`change`], [`state`], [`index`], [`settings`] and [`init`].
-//! - Data structures: [`table`], [`radix`], [`number_set`] and [`subnet`].
-//! - Client requests: [`find`], [`validate`], [`reserved_ports`], [`edit`], [`write`](mod@write) and
-//!   [`error`].
-//! - Planning: [`plan`](mod@plan) runs the private `allocator`, `orchestrator` and `scheduler`.
-//! - Capacity: [`reservation`].
-//! - Derived views: [`assignment`](mod@assignment), [`status`] and [`usage`].
-//! - Workloads: [`application`], [`job`], [`schedule`], [`autoscaler`] and [`live_migration`].
-//! - Stateful services: [`member`], [`plans`], [`plan_spec`] and [`affinity`].
-//! - Volumes: [`volume`], [`volume_move`], [`volume_standby`] and [`cluster_volume`].
-//! - Images: [`image_distribution`].
-//! - Multi-tenancy: [`team`], [`qos_class`] and [`offer`].
-//! - Nodes and managers: [`failure_detector`], [`lease`], [`clock`], [`membership`] and [`maintenance`].
-//! - Gantry-specific resources: [`resource`], [`kinds`], [`acme`], [`fault`] and [`silence`].
-//! - The feature version and certificates: [`upgrade`] and [`revocation`].
+//! The source is grouped by subject. The crate root exports each module under its own name.
+//!
+//! - `store`: [`change`], [`ids`], [`index`], [`init`], [`object`], [`resource`], [`settings`], [`state`].
+//! - `collections`: [`number_set`], [`radix`], [`table`].
+//! - `requests`: [`edit`], [`error`], [`find`], [`kinds`], [`reserved_ports`], [`validate`],
+//!   [`write`](mod@write).
+//! - `planning`: [`affinity`], [`plan`](mod@plan), [`reservation`], [`subnet`].
+//! - `views`: [`assignment`](mod@assignment), [`silence`], [`status`], [`usage`].
+//! - `workloads`: [`application`], [`autoscaler`], [`fault`], [`job`], [`live_migration`], [`schedule`].
+//! - `stateful`: [`member`], [`plan_spec`].
+//! - `storage`: [`cluster_volume`], [`volume`], [`volume_move`], [`volume_standby`].
+//! - `images`: [`image_distribution`].
+//! - `tenancy`: [`offer`], [`qos_class`], [`team`].
+//! - `nodes`: [`clock`], [`failure_detector`], [`lease`], [`maintenance`], [`manager_replacement`],
+//!   [`membership`], [`node_pool`], [`node_rollout`], [`rebalance`], [`upgrade`].
+//! - `security`: [`acme`], [`revocation`].
 //!
 //! # Examples
 //!
@@ -49,72 +50,40 @@
 //! assert_eq!(state.tasks().len(), 3);
 //! ```
 
-pub mod acme;
-pub mod affinity;
-mod allocator;
-mod amounts;
-pub mod application;
-pub mod assignment;
-pub mod autoscaler;
-pub mod change;
-pub mod clock;
-pub mod cluster_volume;
-mod draft;
-pub mod edit;
-mod eligibility;
-mod encryption;
-pub mod error;
-pub mod failure_detector;
-pub mod fault;
-pub mod find;
-pub mod ids;
-pub mod image_distribution;
-pub mod index;
-pub mod init;
-pub mod job;
-pub mod kinds;
-pub mod lease;
-pub mod live_migration;
-pub mod maintenance;
-pub mod manager_replacement;
-pub mod member;
-pub mod membership;
-pub mod node_pool;
-pub mod node_rollout;
-pub mod number_set;
-pub mod object;
-pub mod offer;
-mod orchestrator;
-pub mod plan;
-pub mod plan_spec;
-mod plan_status;
-mod prefetch_gate;
-pub mod qos_class;
-mod quota;
-pub mod radix;
-pub mod rebalance;
-pub mod reservation;
-pub mod reserved_ports;
-pub mod resource;
-pub mod revocation;
-pub mod schedule;
-mod scheduler;
-pub mod settings;
-pub mod silence;
-mod staging;
-pub mod state;
-pub mod status;
-pub mod subnet;
-pub mod table;
-pub mod team;
-mod unallocated;
-pub mod upgrade;
-pub mod usage;
-pub mod validate;
-pub mod volume;
-pub mod volume_move;
-pub mod volume_standby;
-pub mod write;
+mod collections;
+mod images;
+mod nodes;
+mod planning;
+mod requests;
+mod security;
+mod stateful;
+mod storage;
+mod store;
+mod tenancy;
+mod views;
+mod workloads;
+
+pub use collections::{number_set, radix, table};
+pub use images::image_distribution;
+pub use nodes::{
+    clock, failure_detector, lease, maintenance, manager_replacement, membership, node_pool, node_rollout,
+    rebalance, upgrade,
+};
+pub use planning::{affinity, plan, reservation, subnet};
+pub use requests::{edit, error, find, kinds, reserved_ports, validate, write};
+pub use security::{acme, revocation};
+pub use stateful::{member, plan_spec};
+pub use storage::{cluster_volume, volume, volume_move, volume_standby};
+pub use store::{change, ids, index, init, object, resource, settings, state};
+pub use tenancy::{offer, qos_class, team};
+pub use views::{assignment, silence, status, usage};
+pub use workloads::{application, autoscaler, fault, job, live_migration, schedule};
+
+use images::prefetch_gate;
+use planning::{allocator, draft, eligibility, orchestrator, scheduler, staging, unallocated};
+use security::encryption;
+use stateful::plan_status;
+use tenancy::{amounts, quota};
 
 pub use allocator::{ROUTING_MESH, overlaps as subnet_overlaps};
 pub use assignment::{AffectedNodes, Assigner, Assignment, Revision, assignment};

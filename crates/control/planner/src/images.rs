@@ -1,0 +1,4 @@
+//! The distribution of images between nodes.
+
+pub mod image_distribution;
+pub(crate) mod prefetch_gate;

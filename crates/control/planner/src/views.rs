@@ -1,0 +1,6 @@
+//! What is derived from the state for nodes, clients and garbage collection.
+
+pub mod assignment;
+pub mod silence;
+pub mod status;
+pub mod usage;
