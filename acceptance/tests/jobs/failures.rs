@@ -152,7 +152,8 @@ fn fenced(nodes: &Nodes, fault: impl FnOnce()) {
     };
     others("pause");
     for (name, labels) in [
-        ("service", json!({"gantry.singleton": "true"})),
+        // All nodes see the recorder's directory.
+        ("service", json!({"gantry.singleton": "true", "gantry.pin": "false"})),
         ("single", json!({"gantry.singleton": "true", "gantry.job.schedule": "@every 1s"})),
         ("plain", json!({"gantry.job.schedule": "@every 1s"})),
     ] {
