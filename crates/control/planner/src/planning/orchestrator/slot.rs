@@ -7,7 +7,7 @@ use super::{container, update};
 use crate::change::Change;
 use crate::constraint::Constraints;
 use crate::draft::{Draft, new_task};
-use crate::eligibility::{Fitness, fitness, is_lost};
+use crate::eligibility::{Eligibility, Fitness, eligibility, fitness, is_lost};
 use crate::ids::Ids;
 use crate::index::{is_live, is_placed, wanted};
 use crate::live_migration::arrives;
@@ -204,19 +204,24 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
     draft.put_task(task);
 }
 
-/// Returns the changes that start the replicas that a user has stopped or that have completed, and leave the
-/// others running.
-pub fn start_stopped(state: &State, service: &Service, now: Timestamp, ids: &mut Ids) -> Vec<Change> {
+/// Returns the changes that start the replicas that are not running, and leave the others alone. Returns
+/// `None` if a stopped replica of a global service is on a node that accepts no tasks.
+pub fn start_stopped(state: &State, service: &Service, now: Timestamp, ids: &mut Ids) -> Option<Vec<Change>> {
     let mut draft = Draft::new(state, now, ids);
+    let constraints = Constraints::parse(&service.spec.task_template.placement.constraints).ok()?;
     for (key, slot) in slots_of(&draft, &service.id, Task::slot_key) {
         let is_stopped =
-            |task: &&Arc<Task>| task.is_stopped_by_user() || task.status.state == TaskState::Complete;
-        if let Some(current) = slot.current().filter(is_stopped) {
-            draft.desire(current, TaskState::Shutdown);
-            fill(&mut draft, service, &key, Some(&slot), Start::AfterOthers);
+            |task: &&Arc<Task>| task.is_stopped_by_user() || slot.occupancy(service) == Occupancy::Done;
+        let Some(current) = slot.current().filter(is_stopped) else { continue };
+        if let SlotKey::Node(node) = &key
+            && eligibility(state.node(node)?, service, &constraints) != Eligibility::Open
+        {
+            return None;
         }
+        draft.desire(current, TaskState::Shutdown);
+        fill(&mut draft, service, &key, Some(&slot), Start::AfterOthers);
     }
-    draft.finish().changes
+    Some(draft.finish().changes)
 }
 
 /// Returns why a slot's next task must not be stopped for being unhealthy while it starts.

@@ -288,20 +288,22 @@ impl Step<'_> {
     /// it did. Forcing an update would restart the running replicas too.
     fn start_stopped(&mut self, wanted: Option<&Component>) -> bool {
         let is_unchanged = |wanted: &Component, old: &Service| {
+            // Scaling replaces no task.
             let spec = match wanted.write {
-                Write::Scale(_) => &scaled(&old.spec, &wanted.spec),
-                _ => &wanted.spec,
+                Write::Scale(_) => scaled(&old.spec, &wanted.spec),
+                _ => wanted.spec.clone(),
             };
+            let spec = ServiceSpec { mode: old.spec.mode, ..spec };
             !matches!(wanted.recreate, Recreate::Always | Recreate::Restart)
+                && !matches!(wanted.write, Write::Replace(_))
+                && !wanted.spec.is_stopped()
                 && old.staged_update.is_none()
-                && is_up_to_date(&self.state, &old.spec, spec)
+                && is_up_to_date(&self.state, &old.spec, &spec)
         };
         let old =
             wanted.and_then(|it| self.state.service_named(&it.spec.name).filter(|old| is_unchanged(it, old)));
-        let Some(old) = old else { return false };
-        let changes = orchestrator::start_stopped(&self.state, old, self.now, self.ids);
-        self.extend(changes);
-        true
+        let changes = old.and_then(|old| orchestrator::start_stopped(&self.state, old, self.now, self.ids));
+        changes.map(|changes| self.extend(changes)).is_some()
     }
 
     /// Creates or updates a service unless it is already up to date.

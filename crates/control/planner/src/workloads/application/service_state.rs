@@ -50,8 +50,8 @@ pub struct ServiceState {
     pub has_same_spec: bool,
     /// Whether a required task has no suitable node.
     pub is_unschedulable: bool,
-    /// Whether a task has failed and will not be restarted.
-    has_final_failure: bool,
+    /// Number of tasks that have failed and will not be restarted.
+    final_failures: usize,
     /// Whether the process has exited and a deployment should run it again.
     has_exited: bool,
     update: Option<UpdateState>,
@@ -171,8 +171,7 @@ impl ServiceState {
                     .as_deref()
                     .is_some_and(|previous| is_unchanged(previous, spec, str::to_owned)),
             // A restart stops the task and creates its successor in one batch.
-            has_final_failure: count(&|task| has_failed(task) && task.desired_state == TaskState::Shutdown)
-                > 0,
+            final_failures: count(&|task| has_failed(task) && task.desired_state == TaskState::Shutdown),
             update,
             awaits_promotion: service.awaits_promotion(),
             rollout: rollout(service),
@@ -233,9 +232,9 @@ impl ServiceState {
         self.is_compose && self.needs_restart()
     }
 
-    /// Returns whether some containers run, and all others were stopped by a user or have completed.
+    /// Returns whether some containers run, and all others were stopped by a user or have ended for good.
     pub fn is_partly_stopped(&self) -> bool {
-        let stopped = self.stopped_by_user + self.completed;
+        let stopped = self.stopped_by_user + self.completed + self.final_failures;
         self.needs_start() && !self.is_updating() && self.started > 0 && self.started + stopped >= self.wanted
     }
 
@@ -268,7 +267,7 @@ impl ServiceState {
         }
         let keeps_failing = self.hard_failures >= MAX_TASK_FAILURES && self.running < self.wanted;
         // During an update, the update's own failure policy applies.
-        let has_failed = !self.is_updating() && (self.has_final_failure || keeps_failing);
+        let has_failed = !self.is_updating() && (self.final_failures > 0 || keeps_failing);
         match (self.verdict, self.error.as_str()) {
             (Some(verdict), "") => Some(verdict.to_owned()),
             (Some(verdict), error) => Some(format!("{verdict}: {error}")),

@@ -430,3 +430,37 @@ fn starting_one_replica_leaves_the_others_running() {
         assert!(running.len() == 2 && running.contains(&sibling.id) && !running.contains(&task.id));
     }
 }
+
+#[test]
+fn a_failed_replica_is_started_alone_even_while_the_service_is_scaled() {
+    let replicas = |replicas| {
+        changed(stateless("web:1", RestartCondition::Never), |spec| {
+            spec.mode = ServiceMode::Replicated { replicas }
+        })
+    };
+    let (mut cluster, app) = deployed(1, replicas(2));
+    let running = cluster.world.running(&app);
+    let status = TaskStatus { state: TaskState::Failed, ..running[0].status.clone() };
+    cluster.world.apply(&[Change::Status { task: running[0].id.clone(), status }]);
+    cluster.world.steps(3);
+    cluster.submit(replicas(3)).expect("a deployment");
+    assert_eq!(cluster.finish_with(|_| ()).state, DeploymentState::Succeeded);
+    let after = cluster.world.running(&app);
+    assert!(after.len() == 3 && after.iter().any(|task| task.id == running[1].id));
+}
+
+#[test]
+fn a_stopped_replica_on_a_drained_node_does_not_hold_up_a_global_service() {
+    let services = changed(stateless("web:1", RestartCondition::Any), |spec| spec.mode = ServiceMode::Global);
+    let (mut cluster, app) = deployed(2, services.clone());
+    let task = cluster.world.running(&app).remove(0);
+    let status = TaskStatus { condition: Some(TaskCondition::Stopped), ..task.status.clone() };
+    cluster.world.apply(&[Change::Status { task: task.id.clone(), status }]);
+    let number = if task.node_id == node(1) { 1 } else { 2 };
+    cluster
+        .world
+        .change_node(number, |node| node.spec.availability = gantry_model::node::Availability::Drain);
+    cluster.world.steps(3);
+    cluster.submit(services).expect("a deployment");
+    assert_eq!(cluster.finish_with(|_| ()).state, DeploymentState::Succeeded);
+}
