@@ -227,6 +227,39 @@ fn a_constraint_moves_the_pin_of_a_swarm_service() {
 }
 
 #[test]
+fn a_constraint_that_its_node_meets_keeps_the_pin_of_a_swarm_service() {
+    let mut world = World::new(3);
+    let db = with_directory(&mut world, 1, &["/srv/db"]);
+    world.update(&db, |spec| spec.task_template.placement.constraints = vec!["node.hostname!=host3".into()]);
+    world.steps(30);
+    world.lose(1);
+    world.steps(30);
+    assert_eq!(reason(&world), "host path /srv/db is on node host1, which is down");
+    let other = ServiceSpec { name: "other".into(), ..world.service(&db).spec };
+    assert!(validate::service_warnings(&world.state, &other).concat().contains("that meets its constraints"));
+}
+
+#[test]
+fn a_renamed_service_of_a_stack_follows_its_directory() {
+    let mut world = World::new(3);
+    let named = |name: &str| {
+        let mut spec = with_volumes(name, 1, &["/srv/db"]);
+        spec.task_template.container_spec.as_mut().expect("a container").mounts[0].r#type = "bind".into();
+        spec.labels.insert(LABEL_STACK.into(), "shop".into());
+        spec
+    };
+    let db = run(&mut world, named("shop_db"));
+    report_paths(&mut world, &db, &["/srv/db"]);
+    assert!(gantry_planner::volume::change::rename_refusal(&world.state, &named("shop_pg")).is_some());
+    world.apply(&[Change::delete(gantry_planner::ObjectRef::Service(db))]);
+    world.steps(5);
+    world.lose(1);
+    world.create(named("shop_pg"));
+    world.steps(30);
+    assert_eq!(reason(&world), "host path /srv/db is on node host1, which is down");
+}
+
+#[test]
 fn a_writer_on_shared_storage_survives_an_outage_if_no_other_node_can_run_it() {
     let mut world = World::new(2);
     world.change_node(2, |node| node.spec.availability = Availability::Pause);

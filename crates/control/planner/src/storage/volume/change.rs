@@ -1,6 +1,6 @@
 //! Detects service changes that would leave existing data behind.
 
-use super::record;
+use super::{local_path, record};
 use crate::state::State;
 use gantry_model::container::{Mount, clean_path};
 use gantry_model::job::is_job;
@@ -110,10 +110,12 @@ impl fmt::Display for Switch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { service, mount_point, data, replacement, .. } = self;
         let instead = replacement.as_ref().map(|name| format!(", but that in {name}")).unwrap_or_default();
+        // Compose would prefix the name of any other volume.
+        let form = if data.starts_with('/') { "" } else { " (in a Compose file, as an external volume)" };
         write!(
             f,
             "service {service} will not see the data in {data} at {mount_point}{instead}. The data remains in {data} \
-             and is not copied. To keep using it, mount {data} at {mount_point}"
+             and is not copied. To keep using it, mount {data} at {mount_point}{form}"
         )
     }
 }
@@ -199,8 +201,12 @@ pub fn rename_refusal(state: &State, spec: &ServiceSpec) -> Option<String> {
     let twins = state
         .services_of_stack(stack)
         .filter(|it| it.spec.name != spec.name && runs_continuously(&it.spec) && is_twin(spec, &it.spec));
-    let (other, data) =
-        twins.filter_map(|it| Some((&it.spec.name, common_volume(spec, &it.spec)?))).next()?;
+    let common_path = |other: &ServiceSpec| {
+        let is_local = |path: &&str| local_path::pin(state, other, &other.task_template, path).is_some();
+        Footprint::from_spec(spec).pinnable_paths().find(is_local).map(str::to_owned)
+    };
+    let common_data = |other| common_volume(spec, other).or_else(|| common_path(other));
+    let (other, data) = twins.filter_map(|it| Some((&it.spec.name, common_data(&it.spec)?))).next()?;
     Some(format!(
         "service {} would write to {data}, but service {other} already runs the same command on it. If you \
          renamed that service, remove it first, for example with `docker stack deploy --prune`. If both can \
@@ -215,23 +221,27 @@ fn runs_continuously(spec: &ServiceSpec) -> bool {
 
 /// Returns whether two services differ in nothing that would tell deliberate copies apart.
 fn is_twin(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let [one, other] = [one, other].map(|spec| {
+    let [own, others] = [one, other].map(|spec| {
         let mut container = spec.task_template.container_spec.clone().unwrap_or_default();
         // The image is compared without its version.
         (container.image, container.image_id, container.pull_auth) = Default::default();
         (container, &spec.task_template.placement.constraints, spec.ports())
     });
-    one == other
+    own == others && has_same_repository(one, other)
 }
 
 /// Returns a local volume on which both services run the same image, in any version.
 pub(crate) fn common_volume(one: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
+    let mounts = one.task_template.mounts().iter().filter(|mount| mount.is_node_bound());
+    let local = (&one.writable_data(mounts) & &one.common_data(other)).pop_first();
+    local.filter(|_| has_same_repository(one, other))
+}
+
+fn has_same_repository(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let repository = |spec: &ServiceSpec| {
         Some(Reference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?.repository())
     };
-    let mounts = one.task_template.mounts().iter().filter(|mount| mount.is_node_bound());
-    let local = (&one.writable_data(mounts) & &one.common_data(other)).pop_first();
-    local.filter(|_| repository(one).is_some_and(|own| Some(own) == repository(other)))
+    repository(one).is_some_and(|own| Some(own) == repository(other))
 }
 
 /// Returns the anonymous volumes that an application without services would leave behind: those of a renamed
