@@ -99,29 +99,29 @@ pub struct QosClass {
 }
 
 /// The settings of a QoS class.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[derive(Debug, Default, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct QosSettings {
     /// Guaranteed inbound bandwidth, such as `50mbit`.
-    network_in: String,
+    pub network_in: String,
     /// Guaranteed outbound bandwidth.
-    network_out: String,
+    pub network_out: String,
     /// Maximum inbound bandwidth.
-    network_in_limit: String,
+    pub network_in_limit: String,
     /// Maximum outbound bandwidth.
-    network_out_limit: String,
+    pub network_out_limit: String,
     /// Priority beyond the guarantees: `high`, `normal` or `low`.
-    network_priority: String,
+    pub network_priority: String,
     /// Maximum bytes per second on each disk, such as `50m`.
-    disk_rate: String,
+    pub disk_rate: String,
     /// Maximum operations per second on each disk.
-    disk_iops: String,
+    pub disk_iops: String,
     /// Disk latency target, such as `10ms`.
-    disk_latency: String,
+    pub disk_latency: String,
     /// Relative CPU weight. Other tasks have 1024.
-    cpu_shares: String,
+    pub cpu_shares: String,
     /// Memory that the kernel reclaims only as a last resort, such as `64m`.
-    memory_protection: String,
+    pub memory_protection: String,
 }
 
 /// The user-supplied definition of a QoS class.
@@ -153,9 +153,9 @@ pub struct InvalidQosClass {
 /// The error returned for an invalid QoS class name or setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSetting {
-    /// A key is not a field of [`QosSettings`].
-    #[error("{0}")]
-    Unknown(String),
+    /// The setting key is unknown.
+    #[error("unknown setting; see `gantry qos-class create --help`")]
+    Unknown,
     /// The name of the class is invalid.
     #[error(transparent)]
     Name(#[from] InvalidName),
@@ -207,9 +207,10 @@ impl QosClassSpec {
         };
         crate::names::check_short_name(&self.name, MAX_NAME_LEN)
             .map_err(|reason| refuse("name", reason.into()))?;
-        let settings = serde_json::from_value(serde_json::json!(self.settings))
-            .map_err(|error| refuse("settings", InvalidSetting::Unknown(error.to_string())))?;
-        let class = QosClass::new(&self.name, settings).map_err(|(key, reason)| refuse(key, reason))?;
+        let mut class = QosClass { name: self.name.clone(), ..QosClass::default() };
+        for (key, text) in &self.settings {
+            class.set(key, text).map_err(|reason| refuse(key, reason))?;
+        }
         for (key, way) in [("network-in", class.network.inward), ("network-out", class.network.outward)] {
             if way.limit > 0 && way.promised > way.limit {
                 return Err(refuse(key, InvalidSetting::AboveLimit(key)));
@@ -232,46 +233,26 @@ where
     if (least..=most).contains(&number) { Ok(number) } else { Err(InvalidSetting::OutOfRange(range)) }
 }
 
-/// An invalid setting and its key.
-type SettingError = (&'static str, InvalidSetting);
-
-fn setting<T: Default, E: Into<InvalidSetting>>(
-    key: &'static str,
-    text: String,
-    parse: impl Fn(&str) -> Result<T, E>,
-) -> Result<T, SettingError> {
-    if text.is_empty() { Ok(T::default()) } else { parse(&text).map_err(|error| (key, error.into())) }
-}
-
 impl QosClass {
-    fn new(name: &str, settings: QosSettings) -> Result<Self, SettingError> {
-        let micros =
-            |text: &str| duration::parse(text).map(|it| u64::try_from(it.as_micros()).unwrap_or(u64::MAX));
-        let network = NetworkQos {
-            inward: Bandwidth {
-                promised: setting("network-in", settings.network_in, rate::parse)?,
-                limit: setting("network-in-limit", settings.network_in_limit, rate::parse)?,
-            },
-            outward: Bandwidth {
-                promised: setting("network-out", settings.network_out, rate::parse)?,
-                limit: setting("network-out-limit", settings.network_out_limit, rate::parse)?,
-            },
-            priority: setting("network-priority", settings.network_priority, str::parse)?,
-        };
-        let disk_rate = |text: &str| within(size::parse(text), 4 << 10, 1 << 40, "from 4k to 1t");
-        let disk_iops = |text: &str| within(text.parse::<u64>(), 2, 1 << 30, "from 2 to 1073741824");
-        let disk_latency = |text: &str| within(micros(text), 10, 10_000_000, "from 10us to 10s");
-        let cpu_shares = |text: &str| within(text.parse::<u64>(), 2, 262_144, "from 2 to 262144");
-        let memory = |text: &str| within(size::parse(text), 4 << 20, 1 << 50, "at least 4m");
-        Ok(Self {
-            name: name.to_owned(),
-            network,
-            disk_rate: setting("disk-rate", settings.disk_rate, disk_rate)?,
-            disk_iops: setting("disk-iops", settings.disk_iops, disk_iops)?,
-            disk_latency: setting("disk-latency", settings.disk_latency, disk_latency)?,
-            cpu_shares: setting("cpu-shares", settings.cpu_shares, cpu_shares)?,
-            memory_protection: setting("memory-protection", settings.memory_protection, memory)?,
-        })
+    fn set(&mut self, key: &str, text: &str) -> Result<(), InvalidSetting> {
+        let bits = || rate::parse(text);
+        let micros = || duration::parse(text).map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+        match key {
+            "network-in" => self.network.inward.promised = bits()?,
+            "network-out" => self.network.outward.promised = bits()?,
+            "network-in-limit" => self.network.inward.limit = bits()?,
+            "network-out-limit" => self.network.outward.limit = bits()?,
+            "network-priority" => self.network.priority = text.parse()?,
+            "disk-rate" => self.disk_rate = within(size::parse(text), 4 << 10, 1 << 40, "from 4k to 1t")?,
+            "disk-iops" => self.disk_iops = within(text.parse::<u64>(), 2, 1 << 30, "from 2 to 1073741824")?,
+            "disk-latency" => self.disk_latency = within(micros(), 10, 10_000_000, "from 10us to 10s")?,
+            "cpu-shares" => self.cpu_shares = within(text.parse::<u64>(), 2, 262_144, "from 2 to 262144")?,
+            "memory-protection" => {
+                self.memory_protection = within(size::parse(text), 4 << 20, 1 << 50, "at least 4m")?
+            }
+            _ => return Err(InvalidSetting::Unknown),
+        }
+        Ok(())
     }
 
     /// Returns the bandwidth guarantees as generic resources for the scheduler to reserve.
@@ -367,9 +348,21 @@ mod tests {
             ("network-priority=first", "network-priority: invalid priority"),
             ("cpu-shares=1", "cpu-shares: must be from 2"),
             ("disk-latency=0", "disk-latency: must be from 10us"),
-            ("gpu=1", "settings: unknown field `gpu`"),
+            ("gpu=1", "gpu: unknown setting"),
+            ("disk-rate=", "disk-rate: invalid size"),
         ] {
             assert!(class(text).unwrap_err().starts_with(&format!("invalid QoS class c: {error}")), "{text}");
+        }
+    }
+
+    #[test]
+    fn every_key_of_the_schema_is_a_setting() {
+        let schema = schemars::schema_for!(QosSettings);
+        for key in schema.get("properties").unwrap().as_object().unwrap().keys() {
+            assert!(
+                !matches!(QosClass::default().set(key, ""), Ok(()) | Err(InvalidSetting::Unknown)),
+                "{key}"
+            );
         }
     }
 

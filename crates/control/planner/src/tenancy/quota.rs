@@ -4,30 +4,27 @@ use crate::amounts::{Amounts, Resource};
 use gantry_model::{size, team};
 use gantry_resources::{FieldError, Metadata, Settings, from_value};
 use schemars::JsonSchema;
-use serde::Deserialize;
 use serde_json::Value;
-use std::ops::RangeInclusive;
-use std::str::FromStr;
 
 /// Sentinel for an unlimited resource, larger than any possible usage.
 const UNLIMITED: i128 = i128::MAX / 2;
 
-/// The limits of an owner. A missing or empty field means no limit.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
+/// The limits of an owner. A missing field means no limit.
+#[derive(Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct QuotaSpec {
     /// Total CPUs, such as `2.5`.
-    cpu: String,
+    pub cpu: String,
     /// Total memory, such as `4g`.
-    memory: String,
+    pub memory: String,
     /// Total storage, such as `100g`.
-    storage: String,
+    pub storage: String,
     /// Number of services and jobs.
-    services: String,
+    pub services: String,
     /// Number of hostnames whose first ACME certificate is ordered within seven days.
-    certificates: String,
+    pub certificates: String,
     /// Relative weight of the owner's share when the cluster is full, from 1 to 1000. The default is 1.
-    weight: String,
+    pub weight: String,
 }
 
 /// The limits of an owner. `None` means no limit.
@@ -58,38 +55,41 @@ impl gantry_resources::Resource for Quota {
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
         team::check_name(&metadata.name).map_err(|reason| FieldError::new("name", reason))?;
-        // The quota API shows and edits the spec as a map, whereas a struct could also come from an array.
-        from_value::<Settings>(spec)?;
-        let QuotaSpec { cpu, memory, storage, services, certificates, weight } = from_value(spec)?;
-        let bytes = |field, text: String| {
-            let parsed = (!text.is_empty()).then(|| size::parse(&text).map(i128::from));
-            parsed.transpose().map_err(|error| FieldError::new(field, error))
-        };
-        let cpus = number("cpu", cpu, 0.0..=1e9, "a number of CPUs, such as 2.5")?;
-        let nano_cpus = cpus.map(|cpus: f64| (cpus * 1e9).round() as i128);
-        Ok(Self {
-            limits: [nano_cpus, bytes("memory", memory)?, bytes("storage", storage)?],
-            services: number("services", services, 0..=u64::MAX, "a number")?,
-            certificates: number("certificates", certificates, 0..=u64::MAX, "a number")?,
-            weight: number("weight", weight, 1..=1000, "a number from 1 to 1000")?.unwrap_or(1),
-        })
+        let mut quota = Self::default();
+        from_value::<Settings>(spec)?.iter().try_for_each(|(key, text)| quota.set(key, text))?;
+        Ok(quota)
     }
 }
 
-fn number<T: FromStr + PartialOrd>(
-    field: &str,
-    text: String,
-    range: RangeInclusive<T>,
-    expected: &str,
-) -> Result<Option<T>, FieldError> {
-    let parse = || {
-        let number = text.parse().ok().filter(|number| range.contains(number));
-        number.ok_or_else(|| FieldError::new(field, format!("invalid value {text:?}: expected {expected}")))
-    };
-    (!text.is_empty()).then(parse).transpose()
-}
-
 impl Quota {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), FieldError> {
+        let no = |what: &str| FieldError::new(key, format!("invalid value {text:?}: expected a {what}"));
+        match (key, Resource::ALL.into_iter().find(|resource| resource.key() == key)) {
+            (_, Some(Resource::Cpu)) => {
+                let cpus = text.parse::<f64>().ok().filter(|cpus| (0.0..=1e9).contains(cpus));
+                let cpus = cpus.ok_or_else(|| no("number of CPUs, such as 2.5"))?;
+                self.limits[Resource::Cpu as usize] = Some((cpus * 1e9).round() as i128);
+            }
+            (_, Some(resource)) => {
+                self.limits[resource as usize] =
+                    Some(size::parse(text).map_err(|error| FieldError::new(key, error))?.into());
+            }
+            ("services", _) => self.services = Some(text.parse().map_err(|_| no("number"))?),
+            ("certificates", _) => self.certificates = Some(text.parse().map_err(|_| no("number"))?),
+            ("weight", _) => {
+                let weight = text.parse().ok().filter(|weight| (1..=1000).contains(weight));
+                self.weight = weight.ok_or_else(|| no("number from 1 to 1000"))?;
+            }
+            _ => {
+                return Err(FieldError::new(
+                    key,
+                    "unknown setting, expected one of cpu, memory, storage, services, certificates, weight",
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the limit for a resource, or `None` if it is unlimited.
     pub fn limit(&self, resource: Resource) -> Option<i128> {
         self.limits[resource as usize]

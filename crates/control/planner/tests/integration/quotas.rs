@@ -33,7 +33,8 @@ fn full(order: UpdateOrder) -> (World, ServiceId) {
 
 #[test]
 fn wrong_settings_are_refused_with_their_key() {
-    for text in ["cpu=-1", "cpu=NaN", "memory=much", "services=1.5", "weight=0", "gpus=1"] {
+    for text in ["cpu=-1", "cpu=NaN", "memory=much", "services=1.5", "weight=0", "gpus=1", "cpu=", "storage="]
+    {
         let reason = World::new(1).put("quota", "a", text).expect_err(text).to_string();
         assert!(
             reason.starts_with(&format!("invalid quota a: {}: ", text.split('=').next().unwrap())),
