@@ -425,15 +425,18 @@ pub struct Placement {
 
 impl Placement {
     /// Returns the constraints that a node must meet. If the service is stopped, no node meets them.
-    pub fn effective_constraints(&self) -> Vec<String> {
-        let stopped = self.is_stopped.then(|| STOPPED_CONSTRAINT.to_owned());
-        self.constraints.iter().cloned().chain(stopped).collect()
+    pub fn effective_constraints(&self) -> impl Iterator<Item = &str> {
+        self.constraints.iter().map(String::as_str).chain(self.is_stopped.then_some(STOPPED_CONSTRAINT))
     }
 }
 
 impl Serialize for Placement {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Self::serialize(&Self { constraints: self.effective_constraints(), ..self.clone() }, serializer)
+        if !self.is_stopped {
+            return Self::serialize(self, serializer);
+        }
+        let constraints = self.effective_constraints().map(str::to_owned).collect();
+        Self::serialize(&Self { constraints, ..self.clone() }, serializer)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use gantry_model::node::Node;
 use gantry_model::overlay::Subnet;
+use gantry_model::service::Placement;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -75,6 +76,15 @@ impl Constraints {
     /// Fails if a constraint has no operator, or has a malformed key or value.
     pub fn parse(texts: &[String]) -> Result<Self, BadConstraint> {
         texts.iter().map(|text| Constraint::parse(text)).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Returns the constraints that a task's node must meet. No node meets those of a stopped service.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::parse`].
+    pub fn from_placement(placement: &Placement) -> Result<Self, BadConstraint> {
+        placement.effective_constraints().map(Constraint::parse).collect::<Result<_, _>>().map(Self)
     }
 
     /// Returns whether `node` satisfies all constraints.

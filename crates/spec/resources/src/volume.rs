@@ -102,6 +102,11 @@ impl Volume {
         format!("{NO_APPLICATION}/{service}:{path}")
     }
 
+    /// Returns the service that `record` pins to a host path, or `None` if the record describes a volume.
+    pub fn path_service(record: &str) -> Option<&str> {
+        Some(record.split_once(':')?.0.split_once('/')?.1)
+    }
+
     /// Returns the host path pinned by `record`, or `None` if the record describes a volume.
     pub fn host_path(record: &str) -> Option<HostPath<'_>> {
         let (owner, path) = Self::name_of(record).split_once(':')?;

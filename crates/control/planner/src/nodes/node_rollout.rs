@@ -210,8 +210,7 @@ fn degraded_service(state: &State, node: &Node, progress: &NodeProgress, now: Ti
         let tasks = state.tasks_of_service(id).filter(|task| serves(state, task) && is_proven(task));
         let mut tasks = tasks.filter(|task| !service.is_candidate(task));
         let is_degraded = if service.spec.mode == ServiceMode::Global {
-            let constraints =
-                Constraints::parse(&service.spec.task_template.placement.effective_constraints()).ok()?;
+            let constraints = Constraints::from_placement(&service.spec.task_template.placement).ok()?;
             eligibility(node, service, &constraints) == Eligibility::Open
                 && !tasks.any(|task| task.node_id == node.id)
         } else {

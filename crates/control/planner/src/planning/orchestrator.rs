@@ -38,8 +38,7 @@ pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
     }
     crate::live_migration::reconcile(draft, &service.id);
     // Validation rejects invalid constraints. If one was stored anyway, no node can match it.
-    let Ok(constraints) = Constraints::parse(&service.spec.task_template.placement.effective_constraints())
-    else {
+    let Ok(constraints) = Constraints::from_placement(&service.spec.task_template.placement) else {
         return;
     };
     match service.spec.mode {

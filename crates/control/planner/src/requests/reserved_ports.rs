@@ -28,7 +28,7 @@ pub fn check(state: &State, spec: &ServiceSpec, port: &PortConfig) -> Result<(),
         return refuse(format!("the cluster uses it for {purpose}. Publish another port"));
     }
     // A host-mode port is bound only where a task runs.
-    let constraints = Constraints::parse(&spec.task_template.placement.effective_constraints()).ok();
+    let constraints = Constraints::from_placement(&spec.task_template.placement).ok();
     let constraints = constraints.filter(|_| port.publish_mode == PublishMode::Host);
     let listening = |listeners: fn(&Node) -> &[SocketAddr]| {
         state.nodes().iter().find(|node| {

@@ -298,7 +298,7 @@ fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
 
 /// Returns the nodes that meet a task's constraints and are not reserved for another owner.
 fn eligible<'s>(state: &'s State, task: &Task) -> impl Iterator<Item = &'s Arc<Node>> {
-    let constraints = Constraints::parse(&task.spec.placement.effective_constraints()).ok();
+    let constraints = Constraints::from_placement(&task.spec.placement).ok();
     let is_eligible = move |node: &&Arc<Node>| {
         node.is_for(&task.spec.owner) && constraints.as_ref().is_some_and(|all| all.met_by(node))
     };

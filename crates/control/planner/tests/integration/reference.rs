@@ -163,7 +163,7 @@ impl NaiveScheduler {
             && (needs.memory_bytes == 0
                 || needs.memory_bytes <= has.memory_bytes - taken(|needs| needs.memory_bytes))
             && (needs.nano_cpus == 0 || needs.nano_cpus <= has.nano_cpus - taken(|needs| needs.nano_cpus))
-            && Constraints::parse(&placement.effective_constraints()).expect("constraints").met_by(node)
+            && Constraints::from_placement(placement).expect("constraints").met_by(node)
             && !task.host_ports.iter().any(port_is_taken)
             && (placement.max_replicas == 0
                 || self.of_service(&node.id, &task.service_id) < placement.max_replicas)

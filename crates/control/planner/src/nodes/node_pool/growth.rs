@@ -76,7 +76,7 @@ fn add_node(draft: &mut Draft<'_>, pool: &Pool<'_>, name: &str) -> NodeId {
     // The tasks of global services would be there first.
     for service in draft.state.persistent_services().filter(|it| it.spec.mode == ServiceMode::Global) {
         let template = &service.spec.task_template;
-        let constraints = Constraints::parse(&template.placement.effective_constraints());
+        let constraints = Constraints::from_placement(&template.placement);
         if constraints.is_ok_and(|it| eligibility(&node, service, &it) == Eligibility::Open) {
             let (reserved, resources) =
                 (template.reserved().unwrap_or_default(), &mut node.description.resources);

@@ -64,9 +64,7 @@ pub fn advance(
     constraints: &Constraints,
 ) {
     let stable = stable_service(service, staged);
-    let Ok(stable_constraints) =
-        Constraints::parse(&stable.spec.task_template.placement.effective_constraints())
-    else {
+    let Ok(stable_constraints) = Constraints::from_placement(&stable.spec.task_template.placement) else {
         return;
     };
     // If the service was stopped and started between two plans, the earlier candidate is still running.

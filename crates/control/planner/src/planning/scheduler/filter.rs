@@ -130,7 +130,7 @@ impl Requirements {
             affinity: Affinity::for_task(state, task),
             volumes: Demand::for_task(state, task),
             kind: NodeKind {
-                constraints: placement.effective_constraints(),
+                constraints: placement.effective_constraints().map(str::to_owned).collect(),
                 platforms: placement
                     .platforms
                     .iter()
@@ -144,7 +144,7 @@ impl Requirements {
             nano_cpus: reserved.nano_cpus,
             memory_bytes: reserved.memory_bytes,
             generic: reserved.generic_resources,
-            constraints: Constraints::parse(&placement.effective_constraints()).ok(),
+            constraints: Constraints::from_placement(placement).ok(),
             platforms: placement.platforms.clone(),
             ports: ports.map(|port| (port.protocol, port.published_port)).collect(),
             disk: task.volume_sizes(),

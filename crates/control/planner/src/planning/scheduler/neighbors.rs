@@ -66,7 +66,7 @@ impl Neighbors {
             neighbors.iter().flat_map(|spec| spec.task_template.placement.effective_constraints());
         Some(Self {
             node: node.or_else(|| neighbors.iter().find_map(of_service)),
-            constraints: Constraints::parse(&constraints.collect::<Vec<_>>()).ok(),
+            constraints: Constraints::parse(&constraints.map(str::to_owned).collect::<Vec<_>>()).ok(),
         })
     }
 

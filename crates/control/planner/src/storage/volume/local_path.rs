@@ -4,8 +4,8 @@
 //! that it is a directory on a local disk. Only the first replica is pinned, and only if it has no placement
 //! constraint. The pin then lasts until a label disables it or a constraint excludes its node.
 
+use super::pin::constraints;
 use super::{put, record, stored};
-use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::index::is_live;
 use crate::object::ObjectRef;
@@ -24,7 +24,7 @@ fn is_enabled(spec: &ServiceSpec) -> bool {
 
 /// Returns whether a template's constraints admit the node of a pin.
 fn admits(state: &State, template: &TaskSpec, pin: &Volume) -> bool {
-    let constraints = Constraints::parse(&template.placement.constraints).unwrap_or_default();
+    let constraints = constraints(template);
     constraints.is_empty() || state.node(&pin.node_id).is_some_and(|node| constraints.met_by(node))
 }
 
@@ -84,10 +84,8 @@ fn predecessor(state: &State, service: &Service, path: &str) -> Option<(Resource
     let is_new = service.replicas() == Some(1) && state.tasks_of_service(&service.id).next().is_none();
     let prefix = format!("{}_", spec.labels.get(LABEL_STACK).filter(|_| is_new && is_enabled(spec))?);
     let is_left = |name: &str| {
-        let owner = name.split_once('/').and_then(|(_, rest)| rest.split_once(':')).map_or("", |it| it.0);
-        owner.starts_with(&prefix)
-            && name == Volume::service_path_record(owner, path)
-            && state.service_named(owner).is_none()
+        let owner = Volume::path_service(name).filter(|it| name == Volume::service_path_record(it, path));
+        owner.is_some_and(|owner| owner.starts_with(&prefix) && state.service_named(owner).is_none())
     };
     let mut pins = state.resources().all::<Volume>().filter(|it| is_left(&it.metadata.name));
     let found = pins.find(|it| admits(state, &spec.task_template, it.spec))?;
@@ -105,7 +103,7 @@ pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
         .pinnable_paths()
         .next()
         .filter(|_| !spec.labels.contains_key(PIN_LABEL))?;
-    let constraints = Constraints::parse(&spec.task_template.placement.constraints).unwrap_or_default();
+    let constraints = constraints(&spec.task_template);
     let nodes = state.nodes().iter().filter(|node| constraints.met_by(node)).take(2).count();
     let name = &spec.name;
     let effect = match (spec.mode, pin(state, spec, &spec.task_template, path)) {

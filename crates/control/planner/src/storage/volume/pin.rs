@@ -16,7 +16,7 @@ use crate::resource::Typed;
 use crate::state::State;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
-use gantry_model::service::{Service, ServiceSpec};
+use gantry_model::service::{Service, ServiceSpec, TaskSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::{LocalVolume, is_below};
 use gantry_resources::application::{Application, LABEL_DIR, LABEL_STACK};
@@ -110,12 +110,12 @@ pub fn plan(
 }
 
 /// Returns the constraints that a service has once it runs. Parse errors are left for validation to report.
-fn constraints(spec: &ServiceSpec) -> Constraints {
-    Constraints::parse(&spec.task_template.placement.constraints).unwrap_or_default()
+pub(super) fn constraints(template: &TaskSpec) -> Constraints {
+    Constraints::parse(&template.placement.constraints).unwrap_or_default()
 }
 
 fn names_node(spec: &ServiceSpec) -> bool {
-    constraints(spec).names_node()
+    constraints(&spec.task_template).names_node()
 }
 
 fn refuse<T>(reason: String) -> Result<T, ValidationError> {
@@ -159,7 +159,7 @@ struct Pinner<'p> {
 
 impl Pinner<'_> {
     fn service(&mut self, spec: &ServiceSpec) -> Result<(), ValidationError> {
-        let constraints = constraints(spec);
+        let constraints = constraints(&spec.task_template);
         let nodes = self.draft.state.nodes().iter();
         let suited: Vec<Arc<Node>> = nodes.filter(|node| constraints.met_by(node)).cloned().collect();
         if suited.is_empty() {

@@ -116,7 +116,7 @@ pub(super) fn asked(state: &State, spec: &ServiceSpec) -> Amounts {
 /// drained or down are counted too, because those nodes are expected to return.
 fn steady_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     let template = &spec.task_template;
-    match (spec.mode, Constraints::parse(&template.placement.effective_constraints())) {
+    match (spec.mode, Constraints::from_placement(&template.placement)) {
         _ if is_transient(spec) || spec.is_stopped() => 0,
         (ServiceMode::Replicated { replicas }, _) => replicas,
         (ServiceMode::Global, Ok(constraints)) => {

@@ -45,9 +45,7 @@ pub(super) fn start(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
 
 /// Records finished attempts, starts new ones, and finishes the run when no work remains.
 pub(super) fn advance(draft: &mut Draft<'_>, job: &Job<'_>, mut run: Run) {
-    let Ok(constraints) =
-        Constraints::parse(&job.service.spec.task_template.placement.effective_constraints())
-    else {
+    let Ok(constraints) = Constraints::from_placement(&job.service.spec.task_template.placement) else {
         return;
     };
     if job.spec.is_stopped() && run.state == RunState::Running {

@@ -103,8 +103,7 @@ pub(super) fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Confl
         let Some(other) = rivals.iter().find(|other| other.name != spec.name) else { continue };
         let (mut nodes, mut containers) = (BTreeSet::new(), 0);
         for rival in &rivals {
-            let constraints = Constraints::parse(&rival.task_template.placement.effective_constraints())
-                .unwrap_or_default();
+            let constraints = Constraints::from_placement(&rival.task_template.placement).unwrap_or_default();
             let suited: Vec<_> =
                 state.nodes().iter().filter(|node| constraints.met_by(node)).map(|node| &node.id).collect();
             containers += match rival.mode {

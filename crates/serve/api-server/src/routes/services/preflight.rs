@@ -70,7 +70,8 @@ impl<'a> Preflight<'a> {
         if spec.is_stopped() {
             return Ok(());
         }
-        let asked = &spec.task_template.placement.effective_constraints();
+        let asked: &Vec<String> =
+            &spec.task_template.placement.effective_constraints().map(str::to_owned).collect();
         let constraints =
             Constraints::parse(asked).map_err(|error| ApiError::bad_request(error.to_string()))?;
         let suited: Vec<&Node> =
