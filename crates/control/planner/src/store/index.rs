@@ -270,7 +270,7 @@ pub struct Indexes {
     /// Services by their stack label.
     pub by_stack: Table<StackServices>,
     /// Parsed labels, by service handle. Services without any of these labels have no entry.
-    pub labels: Radix<ServiceSettings>,
+    pub settings: Radix<ServiceSettings>,
     /// Handles of the services whose labels do not parse.
     pub invalid_labels: NumberSet,
     /// Handles of the services that have affinity or anti-affinity rules.
@@ -499,8 +499,8 @@ impl Indexes {
     /// Replaces a service's parsed labels and updates the derived indexes.
     fn service_labels(&mut self, handle: Handle, id: &ServiceId, new: Option<Arc<ServiceSettings>>) {
         let old = match &new {
-            Some(new) => self.labels.set(handle, Arc::clone(new)),
-            None => self.labels.take(handle),
+            Some(new) => self.settings.set(handle, Arc::clone(new)),
+            None => self.settings.take(handle),
         };
         let (old, new) = (old.as_deref(), new.as_deref());
         move_between(&mut self.invalid_labels, handle, old, new, |labels| labels.error().is_some());

@@ -151,8 +151,8 @@ impl State {
 
     /// Returns a service's settings, which are empty if the service does not exist.
     pub fn settings(&self, id: &ServiceId) -> &ServiceSettings {
-        let labels = self.services.handle(id.as_str()).and_then(|handle| self.indexes.labels.get(handle));
-        labels.map_or(&NO_SETTINGS, Arc::as_ref)
+        let handle = self.services.handle(id.as_str());
+        handle.and_then(|handle| self.indexes.settings.get(handle)).map_or(&NO_SETTINGS, Arc::as_ref)
     }
 
     /// Returns the services whose labels do not parse, each with its first error.

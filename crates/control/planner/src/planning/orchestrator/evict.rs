@@ -1,6 +1,6 @@
 //! Task eviction for reasons unrelated to the service's spec or the node's state.
 
-use super::slot::{Start, by_number, fill, slots_of_version};
+use super::slot::{Start, fill, slots_of_version};
 use crate::draft::Draft;
 use crate::staging::stable_service;
 use gantry_model::task::{Task, TaskState};
@@ -15,7 +15,7 @@ pub fn evict(draft: &mut Draft<'_>, task: &Task) {
         _ => Arc::clone(service),
     });
     let slots = service.as_ref().map(|service| slots_of_version(draft, service)).unwrap_or_default();
-    let key = by_number(task);
+    let key = task.slot_key();
     let slot = slots.get(&key).filter(|slot| slot.current().is_some_and(|current| current.id == task.id));
     draft.desire(task, TaskState::Shutdown);
     if let Some(service) = service

@@ -1,7 +1,7 @@
 //! Global services: one task on each suitable node.
 
 use super::restart::finishes_in_place;
-use super::slot::{Occupancy, Slot, Start, by_node, fill, reconcile, slots_of};
+use super::slot::{Occupancy, Slot, Start, fill, reconcile, slots_of};
 use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
@@ -31,7 +31,7 @@ pub fn eligibilities(
 /// Reconciles a global service to one task per eligible node.
 pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraints) {
     let before = draft.edits();
-    let slots = slots_of(draft, &service.id, by_node);
+    let slots = slots_of(draft, &service.id);
     let mut places = eligibilities(draft, service, constraints);
     // Let one-off tasks finish on a draining node. Otherwise they would rerun when the node is reactivated.
     for task in
@@ -65,7 +65,7 @@ pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraint
     let mut slots = if draft.edits() == before || !update::concerns(draft, service, &slots) {
         slots
     } else {
-        slots_of(draft, &service.id, by_node)
+        slots_of(draft, &service.id)
     };
     // An unresponsive node cannot be updated and must not delay the others.
     slots.retain(|key, _| match key {

@@ -3,13 +3,13 @@
 
 use super::global::{eligibilities, stop_elsewhere};
 use super::restart::stopped_by_managers;
-use super::slot::{Occupancy, Slot, Start, by_node, by_number, fill, reconcile, slots_of};
+use super::slot::{Occupancy, Slot, Start, fill, reconcile, slots_of};
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::eligibility::Eligibility;
 use crate::index::{is_live, wanted};
 use gantry_model::service::Service;
-use gantry_model::task::{SlotKey, Task, TaskState};
+use gantry_model::task::{SlotKey, TaskState};
 use std::collections::BTreeMap;
 
 /// Reconciles a replicated job toward `total` completions, with at most `concurrent` tasks at a time.
@@ -20,7 +20,7 @@ pub fn replicated_job(
     total: u64,
     constraints: &Constraints,
 ) {
-    let slots = this_iteration(draft, service, by_number);
+    let slots = this_iteration(draft, service);
     let mut busy = 0u64;
     for (key, slot) in &slots {
         let has_completed = slot.earlier().iter().any(|task| task.status.state == TaskState::Complete);
@@ -57,7 +57,7 @@ pub fn replicated_job(
 
 /// Runs one task to completion on each eligible node.
 pub fn global_job(draft: &mut Draft<'_>, service: &Service, constraints: &Constraints) {
-    let slots = this_iteration(draft, service, by_node);
+    let slots = this_iteration(draft, service);
     let places = eligibilities(draft, service, constraints);
     stop_elsewhere(draft, &slots, &places);
     for (node, _) in places.iter().filter(|(_, place)| **place == Eligibility::Open) {
@@ -73,11 +73,7 @@ pub fn global_job(draft: &mut Draft<'_>, service: &Service, constraints: &Constr
 }
 
 /// Removes the tasks of earlier iterations and returns the slots of the current one.
-fn this_iteration(
-    draft: &mut Draft<'_>,
-    service: &Service,
-    key: fn(&Task) -> SlotKey,
-) -> BTreeMap<SlotKey, Slot> {
+fn this_iteration(draft: &mut Draft<'_>, service: &Service) -> BTreeMap<SlotKey, Slot> {
     let old: Vec<_> = draft
         .state
         .tasks_of_service(&service.id)
@@ -87,7 +83,7 @@ fn this_iteration(
     for task in old {
         draft.desire(&task, TaskState::Remove);
     }
-    slots_of(draft, &service.id, key)
+    slots_of(draft, &service.id)
 }
 
 /// Sets the desired state of a job's failed task to `Shutdown`, to record that it will not be retried.

@@ -2,7 +2,7 @@
 
 use super::container;
 use super::restart::history_needed;
-use super::slot::{by_node, by_number, slots_of, slots_of_version};
+use super::slot::{slots_of, slots_of_version};
 use crate::draft::Draft;
 use crate::index::is_placed;
 use crate::object::ObjectRef;
@@ -63,11 +63,10 @@ pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
     if !surplus || tasks <= limit {
         return;
     }
-    let key = if service.spec.mode.is_by_node() { by_node } else { by_number };
     let versions = match &stable {
         // Restart decisions need each version's own history.
         Some(stable) => vec![slots_of_version(draft, stable), slots_of_version(draft, service)],
-        None => vec![slots_of(draft, &service.id, key)],
+        None => vec![slots_of(draft, &service.id)],
     };
     for slot in versions.iter().flat_map(|slots| slots.values()).filter(|slot| slot.tasks().len() > limit) {
         let mut surplus = slot.tasks().len() - limit;

@@ -1,6 +1,6 @@
 //! Replicated services: a fixed number of identical slots.
 
-use super::slot::{Occupancy, Slot, Start, by_number, fill, reconcile, slots_of};
+use super::slot::{Occupancy, Slot, Start, fill, reconcile, slots_of};
 use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 /// Reconciles a replicated service to `replicas` tasks.
 pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, constraints: &Constraints) {
     let before = draft.edits();
-    let slots = slots_of(draft, &service.id, by_number);
+    let slots = slots_of(draft, &service.id);
     if service.lifecycle().is_compose() && service.spec.is_stopped() {
         // Keep the stopped containers for their logs, and do not let an update replace them.
         slots.values().flat_map(Slot::tasks).for_each(|task| draft.desire(task, TaskState::Shutdown));
@@ -25,7 +25,7 @@ pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, const
     if draft.edits() == before || !update::concerns(draft, service, &slots) {
         update::advance(draft, service, &slots);
     } else {
-        let slots = slots_of(draft, &service.id, by_number);
+        let slots = slots_of(draft, &service.id);
         update::advance(draft, service, &slots);
     }
 }

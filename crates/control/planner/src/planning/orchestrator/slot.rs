@@ -118,12 +118,8 @@ impl Slot {
 
 /// Groups a service's tasks into slots, excluding tasks marked for removal, live migration targets and job
 /// run tasks.
-pub fn slots_of(
-    draft: &Draft<'_>,
-    service: &ServiceId,
-    key: fn(&Task) -> SlotKey,
-) -> BTreeMap<SlotKey, Slot> {
-    group(draft.state.tasks_of_service(service), draft.state.service(service).map(AsRef::as_ref), key)
+pub fn slots_of(draft: &Draft<'_>, service: &ServiceId) -> BTreeMap<SlotKey, Slot> {
+    group(draft.state.tasks_of_service(service), draft.state.service(service).map(AsRef::as_ref))
 }
 
 /// Returns the slots of one version of a staged update. `version` is either the service itself, which stands
@@ -131,17 +127,16 @@ pub fn slots_of(
 pub fn slots_of_version(draft: &Draft<'_>, version: &Service) -> BTreeMap<SlotKey, Slot> {
     let oldest = if version.staged_update.is_some() { version.spec_version } else { 0 };
     let belongs = |task: &&Arc<Task>| (oldest..=version.spec_version).contains(&task.spec_version);
-    group(draft.state.tasks_of_service(&version.id).filter(belongs), Some(version), by_number)
+    group(draft.state.tasks_of_service(&version.id).filter(belongs), Some(version))
 }
 
 fn group<'t>(
     tasks: impl Iterator<Item = &'t Arc<Task>>,
     service: Option<&Service>,
-    key: fn(&Task) -> SlotKey,
 ) -> BTreeMap<SlotKey, Slot> {
     let counts =
         |task: &&Arc<Task>| task.desired_state < TaskState::Remove && !task.is_in_run() && !arrives(task);
-    let mut tasks: Vec<_> = tasks.filter(counts).map(|task| (key(task), task)).collect();
+    let mut tasks: Vec<_> = tasks.filter(counts).map(|task| (task.slot_key(), task)).collect();
     tasks.sort_by(|a, b| a.0.cmp(&b.0));
     let slot = |same: &[(SlotKey, &Arc<Task>)]| {
         let mut slot = Slot { tasks: same.iter().map(|(_, task)| Arc::clone(task)).collect() };
@@ -149,16 +144,6 @@ fn group<'t>(
         (same[0].0.clone(), slot)
     };
     tasks.chunk_by(|a, b| a.0 == b.0).map(slot).collect()
-}
-
-/// Returns the slot key of a replicated task.
-pub fn by_number(task: &Task) -> SlotKey {
-    SlotKey::Replica(task.slot)
-}
-
-/// Returns the slot key of a global task.
-pub fn by_node(task: &Task) -> SlotKey {
-    SlotKey::Node(task.node_id.clone())
 }
 
 /// Returns the target state of a service's tasks: `Complete` for jobs, otherwise `Running`.
@@ -209,7 +194,7 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
 pub fn start_stopped(state: &State, service: &Service, now: Timestamp, ids: &mut Ids) -> Option<Vec<Change>> {
     let mut draft = Draft::new(state, now, ids);
     let constraints = Constraints::parse(&service.spec.task_template.placement.constraints).ok()?;
-    for (key, slot) in slots_of(&draft, &service.id, Task::slot_key) {
+    for (key, slot) in slots_of(&draft, &service.id) {
         let is_stopped =
             |task: &&Arc<Task>| task.is_stopped_by_user() || slot.occupancy(service) == Occupancy::Done;
         let Some(current) = slot.current().filter(is_stopped) else { continue };

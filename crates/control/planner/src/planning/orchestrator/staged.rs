@@ -13,7 +13,7 @@
 //! stable task that it will replace. After a promotion or an abort, the rolling update does what is left.
 
 use super::replicated::scale;
-use super::slot::{Occupancy, Slot, Start, by_number, fill, reconcile, slots_of_version};
+use super::slot::{Occupancy, Slot, Start, fill, reconcile, slots_of_version};
 use super::update::{
     advance_stable, all_recovered, config_of, react_to_failure, set_status, too_many_failures,
 };
@@ -81,7 +81,7 @@ pub fn advance(
     let keys = candidate_keys(draft, service, &stable, &slots);
     retire(draft, service, TaskState::Remove, |task| {
         service.is_candidate(task)
-            && (task.spec_version != service.spec_version || !keys.contains(&by_number(task)))
+            && (task.spec_version != service.spec_version || !keys.contains(&task.slot_key()))
     });
     for key in &keys {
         match slots.get(key) {

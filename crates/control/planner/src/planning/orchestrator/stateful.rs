@@ -3,7 +3,7 @@
 //!
 //! Unlike a replica, a member is not replaced when its node is lost, because it may still be running there.
 
-use super::slot::{Occupancy, Slot, Start, after_end, by_number, fill, slots_of};
+use super::slot::{Occupancy, Slot, Start, after_end, fill, slots_of};
 use super::update;
 use crate::draft::Draft;
 use crate::index::{is_live, is_placed, wanted};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// Reconciles the tasks of a stateful service with its members.
 pub fn stateful(draft: &mut Draft<'_>, service: &Service) {
-    let slots = slots_of(draft, &service.id, by_number);
+    let slots = slots_of(draft, &service.id);
     if service.spec.is_stopped() {
         slots.values().flat_map(Slot::tasks).for_each(|task| draft.desire(task, TaskState::Shutdown));
         return update::advance(draft, service, &BTreeMap::new());
@@ -42,7 +42,7 @@ pub fn stateful(draft: &mut Draft<'_>, service: &Service) {
     if observed.members != service.members {
         draft.put_service(observed.clone());
     }
-    update::advance(draft, &observed, &slots_of(draft, &service.id, by_number));
+    update::advance(draft, &observed, &slots_of(draft, &service.id));
 }
 
 fn reconcile(draft: &mut Draft<'_>, service: &Service, number: u64, slot: &Slot) {
@@ -92,7 +92,7 @@ fn must_leave(draft: &Draft<'_>, service: &Service, task: &Task) -> bool {
 
 /// Returns the tasks in one slot of a service.
 pub(super) fn slot(draft: &Draft<'_>, service: &Service, number: u64) -> Slot {
-    slots_of(draft, &service.id, by_number).remove(&SlotKey::Replica(number)).unwrap_or_default()
+    slots_of(draft, &service.id).remove(&SlotKey::Replica(number)).unwrap_or_default()
 }
 
 /// Stops the tasks in a slot, and creates a task that starts after them.

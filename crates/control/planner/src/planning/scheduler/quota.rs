@@ -30,7 +30,7 @@ pub struct QuotaCheck(Option<QuotaState>);
 struct QuotaState {
     quota: Quota,
     cost: Amounts,
-    /// SlotKey usage, loaded only when the quota is exhausted.
+    /// Usage by slot, loaded only when the quota is exhausted.
     slots: Option<Slots>,
 }
 

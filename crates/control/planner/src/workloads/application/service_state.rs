@@ -10,7 +10,7 @@ use gantry_model::node::NodeState;
 use gantry_model::service::{
     FailureAction, Lifecycle, RestartCondition, Service, ServiceMode, UpdateConfig, UpdateState,
 };
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{SlotKey, Task, TaskState};
 use gantry_resources::application::is_unchanged;
 use std::collections::BTreeMap;
 
@@ -84,7 +84,7 @@ impl ServiceState {
         if is_transient(spec) && !spec.is_stopped() {
             return Self { idle: Some(Idle::ScheduledJob), ..Self::default() };
         }
-        let by_node = matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);
+        let by_node = spec.mode.is_by_node();
         // Do not wait for a global service's tasks on nodes that are down.
         let is_down = |id: &NodeId| state.node(id).is_some_and(|node| node.status.state == NodeState::Down);
         let tasks = state.tasks_of_service(&service.id).map(AsRef::as_ref);
@@ -92,7 +92,7 @@ impl ServiceState {
             tasks.filter(|task| spec.mode != ServiceMode::Global || !is_down(&task.node_id)).collect();
         let since_start: Vec<&Task> =
             tasks.iter().copied().filter(|task| !service.has_stopped(task)).collect();
-        let slots = current_tasks(service, &since_start, by_node);
+        let slots = current_tasks(service, &since_start);
         let is_compose = service.lifecycle().is_compose();
         let current = || slots.iter().flatten().copied();
         // The task's node was drained or no longer meets the constraints.
@@ -317,13 +317,10 @@ impl ServiceState {
 /// A finished task is excluded if a task with a different template ran later in the same slot. This rule
 /// matters after a rollback, when old tasks match the spec again. Without the rule, a one-off task such as a
 /// database migration would count as complete and would not run again.
-fn current_tasks<'t>(service: &Service, tasks: &[&'t Task], by_node: bool) -> Vec<Vec<&'t Task>> {
-    let mut slots: BTreeMap<(u64, Option<&NodeId>), Vec<&Task>> = BTreeMap::new();
+fn current_tasks<'t>(service: &Service, tasks: &[&'t Task]) -> Vec<Vec<&'t Task>> {
+    let mut slots: BTreeMap<SlotKey, Vec<&Task>> = BTreeMap::new();
     for task in tasks {
-        slots
-            .entry(if by_node { (0, Some(&task.node_id)) } else { (task.slot, None) })
-            .or_default()
-            .push(task);
+        slots.entry(task.slot_key()).or_default().push(task);
     }
     let current = |mut slot: Vec<&'t Task>| {
         slot.sort_by_key(|task| task.created_at);

@@ -2,7 +2,7 @@
 
 use crate::draft::Draft;
 use crate::index::is_live;
-use crate::orchestrator::slot::{by_number, slots_of};
+use crate::orchestrator::slot::slots_of;
 use crate::orchestrator::update::is_as_wanted;
 use crate::plan_spec::{
     BackupSpec, DEPLOY, PhaseSpec, PlanSpec, SCALE, StatefulSpec, StepSpec, UPDATE, Work,
@@ -131,7 +131,7 @@ fn outdated(draft: &Draft<'_>, service: &Service, replicas: u64) -> Vec<u64> {
     if !service.is_updating() {
         return Vec::new();
     }
-    let slots = slots_of(draft, &service.id, by_number);
+    let slots = slots_of(draft, &service.id);
     let is_outdated = |number: &u64| {
         slots.get(&SlotKey::Replica(*number)).filter(|_| *number <= replicas).is_some_and(|slot| {
             let mut tasks = slot.tasks().iter().filter(|task| is_live(task)).chain(slot.current());
