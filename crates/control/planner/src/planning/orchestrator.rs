@@ -19,7 +19,7 @@ pub use container::is_container_replaced;
 pub use evict::evict;
 pub use gate::open_gates;
 pub use reap::{mark_orphans, reap_attachments, reap_removed_service};
-pub(crate) use slot::start_stopped;
+pub(crate) use slot::{can_refill, start_stopped};
 pub use staged::promote;
 
 use crate::constraint::Constraints;

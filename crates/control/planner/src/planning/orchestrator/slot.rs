@@ -189,24 +189,26 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
     draft.put_task(task);
 }
 
-/// Returns the changes that start the replicas that are not running, and leave the others alone. Returns
-/// `None` if a stopped replica of a global service is on a node that accepts no tasks.
-pub fn start_stopped(state: &State, service: &Service, now: Timestamp, ids: &mut Ids) -> Option<Vec<Change>> {
+/// Returns the changes that start the replicas that are not running, and leave the others alone.
+pub fn start_stopped(state: &State, service: &Service, now: Timestamp, ids: &mut Ids) -> Vec<Change> {
     let mut draft = Draft::new(state, now, ids);
-    let constraints = Constraints::parse(&service.spec.task_template.placement.constraints).ok()?;
     for (key, slot) in slots_of(&draft, &service.id) {
         let is_stopped =
             |task: &&Arc<Task>| task.is_stopped_by_user() || slot.occupancy(service) == Occupancy::Done;
-        let Some(current) = slot.current().filter(is_stopped) else { continue };
-        if let SlotKey::Node(node) = &key
-            && eligibility(state.node(node)?, service, &constraints) != Eligibility::Open
-        {
-            return None;
+        if let Some(current) = slot.current().filter(is_stopped).filter(|it| can_refill(state, service, it)) {
+            draft.desire(current, TaskState::Shutdown);
+            fill(&mut draft, service, &key, Some(&slot), Start::AfterOthers);
         }
-        draft.desire(current, TaskState::Shutdown);
-        fill(&mut draft, service, &key, Some(&slot), Start::AfterOthers);
     }
-    Some(draft.finish().changes)
+    draft.finish().changes
+}
+
+/// Returns whether a task's slot can get another task. A global service's cannot on a node that accepts none.
+pub fn can_refill(state: &State, service: &Service, task: &Task) -> bool {
+    let SlotKey::Node(node) = task.slot_key() else { return true };
+    let constraints = Constraints::from_placement(&service.spec.task_template.placement).ok();
+    let node = state.node(&node).zip(constraints);
+    node.is_some_and(|(node, constraints)| eligibility(node, service, &constraints) == Eligibility::Open)
 }
 
 /// Returns why a slot's next task must not be stopped for being unhealthy while it starts.

@@ -15,6 +15,7 @@ use crate::state::State;
 use crate::write::{self, Target};
 use gantry_model::id::{ResourceId, ServiceId};
 use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
+use gantry_model::task::TaskState;
 use gantry_rbac::record::{RecordType, User};
 use gantry_resources::application::{
     Application, Component, DeploymentState, DeploymentStatus, Failure, Recreate, Stage, Write, service_key,
@@ -176,17 +177,11 @@ impl Step<'_> {
 
         let due = rollout.due();
         for key in &due {
-            let stateful =
-                spec.services.get(*key).and_then(|wanted| self.state.service_named(&wanted.spec.name));
-            let stateful =
-                stateful.filter(|service| service.spec.is_stateful()).map(|service| service.id.clone());
-            // Forcing an update would restart the healthy members too.
-            let current = rollout.services.get(key).filter(|_| stateful.is_none());
-            let current =
-                current.filter(|it| !(it.is_partly_stopped() && self.start_stopped(spec.services.get(*key))));
-            stateful.inspect(|id| self.start_stopped_members(id));
+            let (wanted, current) = (spec.services.get(*key), rollout.services.get(key));
+            let is_started = wanted.zip(current).is_some_and(|(wanted, it)| self.start_stopped(wanted, it));
+            let current = current.filter(|_| !is_started);
             let is_needed = rollout.follows_change(key) || current.is_some_and(ServiceState::needs_restart);
-            if let Some(wanted) = spec.services.get(*key).filter(|_| self.plan.changes.len() < MAX_WRITES) {
+            if let Some(wanted) = wanted.filter(|_| self.plan.changes.len() < MAX_WRITES) {
                 let needs_start = current.is_some_and(ServiceState::needs_start);
                 let has_companion = wanted.spec.task_template.companions().next().is_some();
                 let force = match wanted.recreate {
@@ -275,35 +270,34 @@ impl Step<'_> {
         self.state.service_named(&wanted.name).is_some_and(|old| old.spec.is_stopped())
     }
 
-    /// Removes the tasks that a user has stopped, so that their members get new ones.
-    fn start_stopped_members(&mut self, id: &ServiceId) {
-        let stopped = self.state.tasks_of_service(id).filter(|task| task.is_stopped_by_user());
-        for task in stopped.map(|task| task.id.clone()).collect::<Vec<_>>() {
-            // A change of the desired state cannot be rejected.
-            drop(self.push(Change::Desire { task, state: gantry_model::task::TaskState::Remove }));
-        }
+    /// Starts a service's stopped replicas one by one, where forcing an update would restart the running ones
+    /// too. Returns `false` if it leaves them to an update.
+    fn start_stopped(&mut self, wanted: &Component, current: &ServiceState) -> bool {
+        let Some(old) = self.state.service_named(&wanted.spec.name) else { return false };
+        let changes = if old.spec.is_stateful() {
+            // A member whose task is removed gets a new one.
+            let stopped = self.state.tasks_of_service(&old.id).filter(|task| task.is_stopped_by_user());
+            stopped.map(|task| Change::Desire { task: task.id.clone(), state: TaskState::Remove }).collect()
+        } else if current.is_partly_stopped() && self.keeps_tasks(wanted, old) {
+            orchestrator::start_stopped(&self.state, old, self.now, self.ids)
+        } else {
+            return false;
+        };
+        self.extend(changes);
+        true
     }
 
-    /// Starts the stopped replicas of a service, unless the deployment replaces them anyway. Returns whether
-    /// it did. Forcing an update would restart the running replicas too.
-    fn start_stopped(&mut self, wanted: Option<&Component>) -> bool {
-        let is_unchanged = |wanted: &Component, old: &Service| {
-            // Scaling replaces no task.
-            let spec = match wanted.write {
-                Write::Scale(_) => scaled(&old.spec, &wanted.spec),
-                _ => wanted.spec.clone(),
-            };
-            let spec = ServiceSpec { mode: old.spec.mode, ..spec };
-            !matches!(wanted.recreate, Recreate::Always | Recreate::Restart)
-                && !matches!(wanted.write, Write::Replace(_))
-                && !wanted.spec.is_stopped()
-                && old.staged_update.is_none()
-                && is_up_to_date(&self.state, &old.spec, &spec)
+    /// Returns whether deploying `wanted` replaces none of the tasks of `old`. It may scale the service.
+    fn keeps_tasks(&self, wanted: &Component, old: &Service) -> bool {
+        let spec = match wanted.write {
+            Write::Scale(_) => scaled(&old.spec, &wanted.spec),
+            _ => wanted.spec.clone(),
         };
-        let old =
-            wanted.and_then(|it| self.state.service_named(&it.spec.name).filter(|old| is_unchanged(it, old)));
-        let changes = old.and_then(|old| orchestrator::start_stopped(&self.state, old, self.now, self.ids));
-        changes.map(|changes| self.extend(changes)).is_some()
+        !matches!(wanted.recreate, Recreate::Always | Recreate::Restart)
+            && !matches!(wanted.write, Write::Replace(_))
+            && !wanted.spec.is_stopped()
+            && old.staged_update.is_none()
+            && is_up_to_date(&self.state, &old.spec, &ServiceSpec { mode: old.spec.mode, ..spec })
     }
 
     /// Creates or updates a service unless it is already up to date.

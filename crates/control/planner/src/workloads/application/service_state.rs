@@ -1,5 +1,6 @@
 //! Summarizes a service's running, completed and failed tasks for a deployment.
 
+use crate::orchestrator::can_refill;
 use crate::plan_status::{Rollout, busy_plan, rollout};
 use crate::staging::current_replicas;
 use crate::state::State;
@@ -97,8 +98,10 @@ impl ServiceState {
         let current = || slots.iter().flatten().copied();
         // The task's node was drained or no longer meets the constraints.
         let has_left = |task: &Task| {
+            if task.is_stopped_by_user() {
+                return !can_refill(state, service, task);
+            }
             by_node
-                && !task.is_stopped_by_user()
                 && task.desired_state == TaskState::Shutdown
                 && matches!(task.status.state, TaskState::Running | TaskState::Shutdown)
         };

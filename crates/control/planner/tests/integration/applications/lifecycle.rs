@@ -461,6 +461,8 @@ fn a_stopped_replica_on_a_drained_node_does_not_hold_up_a_global_service() {
         .world
         .change_node(number, |node| node.spec.availability = gantry_model::node::Availability::Drain);
     cluster.world.steps(3);
+    let other = cluster.world.running(&app).into_iter().find(|it| it.id != task.id).expect("a replica");
     cluster.submit(services).expect("a deployment");
     assert_eq!(cluster.finish_with(|_| ()).state, DeploymentState::Succeeded);
+    assert!(cluster.world.running(&app).iter().any(|it| it.id == other.id), "the other was restarted");
 }
