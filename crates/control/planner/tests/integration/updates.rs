@@ -145,6 +145,10 @@ fn nothing_rolls_back_to_a_port_that_another_service_has_by_now() {
     let previous = service.previous_spec.clone().expect("a previous one");
     let refused = gantry_planner::validate::returned_spec(&world.state, &previous, &service);
     assert!(refused.is_err_and(|refusal| refusal.to_string().contains("8080")));
+    let mut invalid = service.spec.clone();
+    invalid.labels.insert("gantry.scale.max".into(), "many".into());
+    let refused = gantry_planner::validate::returned_spec(&world.state, &invalid, &service);
+    assert!(refused.is_err_and(|refusal| refusal.to_string().contains("gantry.scale.max")));
     // A rollback validated just before the other service was created must also be rejected.
     let back = edit::service_rolled_back(&service, service.version, world.now).expect("a roll-back");
     let change = [Change::replace(Object::Service(Box::new(back)))];

@@ -36,11 +36,12 @@ impl Volumes {
         let subpath = content.subpath.to_owned();
         blocking("copying into a volume", move || {
             // Mounting a plugin volume may attach a disk, so skip it if there is nothing to copy.
-            if is_external && copy::source(&lower, &inside)?.is_none() {
-                return Ok(());
+            let source = || copy::source(&lower, &inside);
+            if !is_external {
+                return fill(&volumes.mount_temporarily(&name)?.0, &mark, &subpath, source);
             }
-            let visited = volumes.mount_temporarily(&name)?;
-            fill(&visited.0, &mark, &subpath, &lower, &inside)
+            let Some(source) = source()? else { return Ok(()) };
+            fill(&volumes.mount_temporarily(&name)?.0, &mark, &subpath, || Ok(Some(source)))
         })
         .await
     }
@@ -56,7 +57,12 @@ impl Volumes {
     }
 }
 
-fn fill(root: &Root, mark: &Path, subpath: &str, lower: &[PathBuf], inside: &str) -> Result<()> {
+fn fill(
+    root: &Root,
+    mark: &Path,
+    subpath: &str,
+    source: impl FnOnce() -> Result<Option<Root>>,
+) -> Result<()> {
     let target = match root.subroot(subpath) {
         Ok(target) => target,
         // A missing subpath is reported when the container starts, and a file needs no populating.
@@ -67,7 +73,7 @@ fn fill(root: &Root, mark: &Path, subpath: &str, lower: &[PathBuf], inside: &str
     if !half_filled && !target.read_dir("")?.is_empty() {
         return Ok(());
     }
-    let Some(source) = copy::source(lower, inside)? else { return Ok(()) };
+    let Some(source) = source()? else { return Ok(()) };
     std::fs::write(mark, subpath).map_err(io("write", mark))?;
     copy::copy_up(source, target.try_clone()?, root.host_path())?;
     // A power failure would leave truncated files, in a volume that no longer looks new.

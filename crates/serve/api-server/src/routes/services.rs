@@ -161,7 +161,7 @@ async fn check_data(
         return Err(ApiError::conflict(reason));
     }
     // The volume may be another team's.
-    Ok(change::leftover_warning(&known, spec).filter(|_| principal.is_unlimited()))
+    Ok(principal.is_unlimited().then(|| change::leftover_warning(&known, spec)).flatten())
 }
 
 /// Returns warnings for settings that nodes accept but ignore.

@@ -189,8 +189,8 @@ fn admit_directives(
         })?;
     }
     // The leader requests these URLs from its host network.
-    let known = old.map(|old| addresses(&ServiceSettings::parse(old))).unwrap_or_default();
-    if addresses(&settings).iter().any(|address| !known.contains(address)) {
+    let is_known = |address| old.is_some_and(|old| addresses(&ServiceSettings::parse(old)).contains(address));
+    if !addresses(&settings).iter().all(is_known) {
         host.part(Kind::HostNetwork, "download")?;
     }
     Ok(())
