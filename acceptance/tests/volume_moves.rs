@@ -156,6 +156,8 @@ fn there_and_back(nodes: &Nodes) {
     let refusal = nodes.docker(1).fails("run --rm -v data:/data sample:1 true").err;
     assert!(refusal.contains("that Docker Compose created"), "{refusal}");
     nodes.docker(1).ok("volume rm data");
+    let refusal = nodes.docker(1).fails("volume rm data").err;
+    assert!(refusal.contains(&format!("Node {home} has it")), "{refusal}");
     nodes.docker(3).ok("volume create data");
     let backup = nodes.docker(3).try_run(["run", "--rm", "-v", "data:/data", "sample:1", "true"]);
     assert!(backup.code == 0 && backup.err.contains("gets a separate volume"), "{backup:?}");

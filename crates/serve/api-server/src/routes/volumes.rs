@@ -99,9 +99,21 @@ async fn remove(
     // As in Docker, `force` does not remove a volume that is in use. It only overrides potential uses, such
     // as a rollback.
     let scope = if force { Scope::Current } else { Scope::Named };
-    if is_separate(&daemon, &name).await {
-        // Services use the volume on another node.
-    } else if volumes.inspect(&name).await.is_ok() {
+    if volumes.inspect(&name).await.is_err() {
+        if cluster_volumes::inspect(&daemon, &name).is_some() {
+            cluster_volumes::remove(&daemon, &principal, &name, force).await?;
+            return stream::empty(StatusCode::NO_CONTENT);
+        }
+        // The volume may be another team's.
+        if !force
+            && principal.is_unlimited()
+            && let Some(node) = other_node(&daemon, &name).await
+        {
+            return Err(ApiError::not_found(format!(
+                "get {name}: no such volume on this node. Node {node} has it; run the command there"
+            )));
+        }
+    } else if !is_separate(&daemon, &name).await {
         match daemon
             .cluster
             .release_volumes(&[name.clone()].into(), scope)
@@ -125,9 +137,6 @@ async fn remove(
             Err(_) if force && volumes.id(&name).await.is_none() => {}
             Err(error) => return Err(unknown_users(&format!("remove volume {name}"), &error)),
         }
-    } else if cluster_volumes::inspect(&daemon, &name).is_some() {
-        cluster_volumes::remove(&daemon, &principal, &name, force).await?;
-        return stream::empty(StatusCode::NO_CONTENT);
     }
     volumes.remove(&name, force).await?;
     daemon.cluster.report_volumes().await;
@@ -146,11 +155,15 @@ pub(super) async fn is_empty_compose_volume(daemon: &Daemon, name: &str) -> bool
 
 /// Returns whether Docker Compose has created an empty volume in place of one that is on another node.
 async fn is_separate(daemon: &Daemon, name: &str) -> bool {
-    if !is_empty_compose_volume(daemon, name).await {
-        return false;
+    is_empty_compose_volume(daemon, name).await && other_node(daemon, name).await.is_some()
+}
+
+/// Returns the hostname of the node that a volume is bound to, if that is not this node.
+async fn other_node(daemon: &Daemon, name: &str) -> Option<String> {
+    match daemon.cluster.find_volumes(&[name.to_owned()]).await.elsewhere.remove(name)? {
+        Elsewhere::Node(hostname) => Some(hostname),
+        Elsewhere::Cluster => None,
     }
-    let found = daemon.cluster.find_volumes(&[name.to_owned()]).await;
-    matches!(found.elsewhere.get(name), Some(Elsewhere::Node(_)))
 }
 
 async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {

@@ -27,7 +27,7 @@ const PENDING_SECS: u64 = 5;
 /// than `PENDING_SECS`, because a move stops the volume's services on purpose.
 const MOVE_PENDING_SECS: u64 = 60;
 
-const UNAVAILABLE_ADVICE: &str = "The service starts as soon as its data is available. If the node that holds the volume is up, you can move the volume to another node. If the node is lost, run `gantry volume promote` if the volume has a standby copy. Otherwise run `gantry volume bind` and restore a backup. To see where each volume is stored, run `gantry volume ls --cluster`";
+const UNAVAILABLE_ADVICE: &str = "The service starts as soon as its data is available. If the node that holds the volume is up, you can move the volume to another node. If the node is lost, run `gantry volume promote` if the volume has a standby copy. Otherwise run `gantry volume bind` and restore a backup. A host path cannot be moved or promoted: copy its directory to another node, then run `gantry volume bind`. To see where each volume is stored, run `gantry volume ls --cluster`";
 
 pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
