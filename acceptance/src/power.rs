@@ -17,18 +17,17 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 impl Nodes {
     /// Moves the data of every node to an ext4 file system of its own, and boots the nodes. The file systems
-    /// are mounted only in the nodes' namespaces; see [`Nodes::root`].
-    #[must_use]
-    pub fn on_disks(self) -> Self {
+    /// are sparse, have a `size` such as `2G`, and are mounted only in the nodes' namespaces; see
+    /// [`Nodes::root`].
+    pub fn move_to_disks(&self, size: &str) {
         let all = 1..=self.all().len();
         all.clone().for_each(|number| self.kill_daemon(number));
         for number in all {
             let (data, disk) = (self.node(number).data, self.disk(number));
             let mut format = Command::new("mkfs.ext4");
-            wait::stdout(format.args(["-q", "-E", "nodiscard", "-d"]).args([data, disk]).arg("2G"));
+            wait::stdout(format.args(["-q", "-E", "nodiscard", "-d"]).args([data, disk]).arg(size));
             self.boot(number);
         }
-        self
     }
 
     /// Returns the directory under which the host sees the mounts of node `number`.
@@ -36,18 +35,13 @@ impl Nodes {
         format!("/proc/{}/root", self.node(number).holder()).into()
     }
 
-    /// Discards the unsynced writes of the file system that has `path`, and fails all later access to it.
-    pub fn shut_down_file_system(&self, number: usize, path: &str) {
-        self.sh(number, &format!("python3 -c '{SHUT_DOWN}' {path}"));
-    }
-
-    /// Cuts the power of nodes from [`Nodes::on_disks`].
+    /// Cuts the power of nodes from [`Nodes::move_to_disks`].
     pub fn cut_power(&self, numbers: &[usize]) {
         // No daemon may see errors from its disk, or a peer that has failed before it.
         numbers.iter().for_each(|number| self.kill_daemon(*number));
         // The containers die afterward, because unmounting an overlay syncs the file system below it.
         for &number in numbers {
-            self.shut_down_file_system(number, &self.node(number).data.display().to_string());
+            self.sh(number, &format!("python3 -c '{SHUT_DOWN}' {}", self.node(number).data.display()));
         }
         for &number in numbers {
             let Node { data, run, cgroup, .. } = self.node(number);

@@ -45,7 +45,12 @@ enum Fault {
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
     suite.add("crash_recovery", || Nodes::up(1), &[CASES]);
-    suite.add("crash_recovery", || Nodes::up(1).on_disks(), &[POWER_CASES]);
+    let on_disk = || {
+        let nodes = Nodes::up(1);
+        nodes.move_to_disks("2G");
+        nodes
+    };
+    suite.add("crash_recovery", on_disk, &[POWER_CASES]);
 }
 
 fn crash(nodes: &Nodes, fault: Fault, kills: u64) {

@@ -34,7 +34,8 @@ pub fn register(suite: &mut Suite) {
 }
 
 fn three_nodes() -> Nodes {
-    let nodes = Nodes::up(3).on_disks();
+    let nodes = Nodes::up(3);
+    nodes.move_to_disks("2G");
     await_three_managers(&nodes, 1);
     nodes
 }

@@ -4,7 +4,6 @@ mod role_changes;
 
 use super::Members;
 use super::backups::Destination;
-use super::btrfs::volume_dir;
 use crate::applications::Fixture;
 use crate::builds::proxy::Proxy;
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -223,6 +222,7 @@ fn signal_all(fixture: &Fixture, (node, id): &(usize, String), signal: &str) {
 fn faults(fixture: &Fixture, addon: &Addon) {
     let (nodes, service) = (&fixture.nodes, format!("main_{}", addon.kind));
     let (db, mut writer) = (Members::new(nodes, &service), Writer { fixture, addon, forgiven: 0 });
+    nodes.move_to_disks("12G");
     create(fixture, addon, "--ha --size 512m");
     writer.start();
     writer.check("at first", true);
@@ -284,18 +284,8 @@ fn faults(fixture: &Fixture, addon: &Addon) {
     target();
     writer.check("after a replacement", true);
 
-    let volumes: Vec<_> = db.list().expect("the members").iter().map(volume).collect();
-    for (node, path, _) in &volumes {
-        nodes.shut_down_file_system(*node, path);
-    }
-    (1..=4).for_each(|number| nodes.playground().kill_node(number).expect("kill the node"));
-    for (node, path, _) in &volumes {
-        nodes.sh(*node, &format!("umount {}/fs", volume_dir(path)));
-    }
-    for number in 1..=4 {
-        nodes.playground().set_link(number, true).expect("restore the link");
-        nodes.start_daemon(number);
-    }
+    nodes.cut_power(&[1, 2, 3, 4]);
+    (1..=4).for_each(|number| nodes.boot(number));
     writer.await_writes("after a power loss");
     target();
     writer.check("after a power loss", false);

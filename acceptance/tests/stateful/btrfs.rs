@@ -79,7 +79,7 @@ fn snapshots(fixture: &Fixture) {
 }
 
 /// Returns the directory of the btrfs volume that has this `Mountpoint`.
-pub fn volume_dir(mountpoint: &str) -> &str {
+fn volume_dir(mountpoint: &str) -> &str {
     mountpoint.split_once("/fs/").expect("the mount point is not a symbolic link").0
 }
 
