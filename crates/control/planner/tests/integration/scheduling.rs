@@ -254,3 +254,18 @@ fn a_mixed_cluster_runs_tasks_only_on_their_platform() {
     world.steps(10);
     assert_eq!((world.spread(&arm), world.spread(&intel)), (vec![0, 3, 0], vec![1, 0, 1]));
 }
+
+#[test]
+fn a_sidecar_says_that_it_waits_for_the_container_that_it_joins() {
+    let mut world = World::new(2);
+    let mut spec = replicated("sidecar", 1);
+    let host = spec.task_template.container_spec.as_mut().expect("a container").host.get_or_insert_default();
+    host.network_mode = "service:db".into();
+    world.create(replicated("db", 1));
+    world.step();
+    let sidecar = world.create(spec);
+    world.until("the sidecar waits", |world| {
+        let mut tasks = world.state.tasks_of_service(&sidecar);
+        tasks.any(|task| task.status.err.starts_with("waiting for service db to run"))
+    });
+}
