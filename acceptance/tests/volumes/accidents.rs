@@ -62,7 +62,7 @@ fn switches(fixture: &Fixture) {
     assert_refused(
         fixture,
         &["rollback"],
-        &["not see the data in app_new at /data, but that in app_old", "--yes"],
+        &["not see the data in app_new at /data, because it mounts app_old there", "--yes"],
     );
     assert_eq!(files("db"), "new");
     fixture.done(&["rollback", "--yes"]);

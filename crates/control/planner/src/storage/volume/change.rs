@@ -29,6 +29,13 @@ fn has_data(state: &State, name: &str) -> bool {
     record(state, name).is_some_and(|bound| !bound.provisional)
 }
 
+/// Returns the directory that a mount shows, given the name of its volume or its host path.
+fn with_subpath(mount: &Mount, name: &str) -> String {
+    let subpath = mount.volume_options.as_ref().map_or("", |volume| &volume.subpath);
+    let path = clean_path(&format!("{name}/{subpath}")).to_string_lossy().into_owned();
+    if mount.is_volume() { path.trim_start_matches('/').to_owned() } else { path }
+}
+
 /// Returns the existing data that `service` would mount under `spec`.
 fn data<'s>(state: &State, service: &'s Service, spec: &'s ServiceSpec) -> Vec<Data<'s>> {
     let (replica, template) = (first_replica(service, spec), &spec.task_template);
@@ -37,7 +44,11 @@ fn data<'s>(state: &State, service: &'s Service, spec: &'s ServiceSpec) -> Vec<D
             true => replica.bound_volume(mount).filter(|name| has_data(state, name))?,
             false => mount.source.clone(),
         };
-        Some(Data { name, mount_point: &mount.target, is_anonymous: mount.is_anonymous() })
+        Some(Data {
+            name: with_subpath(mount, &name),
+            mount_point: &mount.target,
+            is_anonymous: mount.is_anonymous(),
+        })
     });
     let anonymous = Footprint::from_service(service).with_spec(spec).anonymous_paths().map(|path| Data {
         name: replica.anonymous_volumes().name(path),
@@ -55,7 +66,7 @@ fn dropped<'s>(state: &State, old: &'s Service, new: &'s ServiceSpec) -> Vec<(Da
         let is_same = |other: &Data<'_>| {
             other.name == it.name && clean_path(other.mount_point) == clean_path(it.mount_point)
         };
-        !kept.iter().any(is_same) && mount.is_none_or(|mount| mount.source != it.name)
+        !kept.iter().any(is_same) && mount.is_none_or(|mount| with_subpath(mount, &mount.source) != it.name)
     };
     let with_replacement = |it: Data<'s>| {
         let mount = mounts.iter().find(|mount| clean_path(&mount.target) == clean_path(it.mount_point));
@@ -109,7 +120,8 @@ impl Switch {
 impl fmt::Display for Switch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { service, mount_point, data, replacement, .. } = self;
-        let instead = replacement.as_ref().map(|name| format!(", but that in {name}")).unwrap_or_default();
+        let instead =
+            replacement.as_ref().map(|name| format!(", because it mounts {name} there")).unwrap_or_default();
         // Compose would prefix the name of any other volume.
         let form = if data.starts_with('/') { "" } else { " (in a Compose file, as an external volume)" };
         write!(
@@ -128,7 +140,7 @@ pub fn switches(state: &State, old: &Service, new: &ServiceSpec) -> Vec<Switch> 
     let switch = |(data, mount): (Data<'_>, Option<&Mount>)| Switch {
         service: new.name.clone(),
         mount_point: data.mount_point.to_owned(),
-        replacement: mount.filter(|it| !it.is_anonymous()).map(|it| it.source.clone()),
+        replacement: mount.filter(|it| !it.is_anonymous()).map(|it| with_subpath(it, &it.source)),
         is_replaced: mount.is_some() || inherits,
         is_explicit: match mount {
             // Two services that merely use the same path need not be related.

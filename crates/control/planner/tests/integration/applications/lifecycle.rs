@@ -397,6 +397,11 @@ fn a_rename_is_noticed_as_a_second_writer_or_as_a_switch_to_other_data() {
         spec.task_template.container_spec.as_mut().expect("a container").mounts[0].source += "2";
     };
     assert_eq!(check(rename_volume, Vec::new()), (None, vec!["data".into()]));
+    let add_subpath = |spec: &mut ServiceSpec| {
+        let mount = &mut spec.task_template.container_spec.as_mut().expect("a container").mounts[0];
+        mount.volume_options.get_or_insert_default().subpath = "sub".into();
+    };
+    assert_eq!(check(add_subpath, Vec::new()), (None, vec!["data".into()]));
 
     let is_refused = |change: fn(&mut ServiceSpec)| {
         let mut spec = ServiceSpec { name: "renamed".into(), ..old.clone() };
