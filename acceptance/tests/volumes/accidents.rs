@@ -105,6 +105,7 @@ fn stack_rename(fixture: &Fixture) {
         format!("stack deploy --resolve-image never {flags} -c {} shop", path.display())
     };
     docker.ok(&deploy("-d", named("db", "data")));
+    docker.ok("service scale -d shop_db=0");
     let refusal = docker.fails(&deploy("-d", named("pg", "data"))).err;
     assert!(refusal.contains("service shop_db already runs") && refusal.contains("--prune"), "{refusal}");
     docker.ok(&deploy("-d --prune", named("pg", "data")));

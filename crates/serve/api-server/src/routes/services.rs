@@ -160,8 +160,10 @@ async fn check_data(
     {
         return Err(ApiError::conflict(reason));
     }
-    // The volume may be another team's.
-    Ok(principal.is_unlimited().then(|| change::leftover_warning(&known, spec)).flatten())
+    // The volume or the other service may be another team's.
+    let warning =
+        || change::second_writer_warning(&known, spec).or_else(|| change::leftover_warning(&known, spec));
+    Ok(principal.is_unlimited().then(warning).flatten())
 }
 
 /// Returns warnings for settings that nodes accept but ignore.

@@ -209,10 +209,10 @@ pub fn leftover_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
 /// their similarity reveals a rename.
 pub fn rename_refusal(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_allowed = spec.labels.get(SHARED_VOLUMES_LABEL).is_some_and(|value| value == "true");
-    let stack = spec.labels.get(LABEL_STACK).filter(|_| !is_allowed && runs_continuously(spec))?;
+    let stack = spec.labels.get(LABEL_STACK).filter(|_| !is_allowed && is_persistent(spec))?;
     let twins = state
         .services_of_stack(stack)
-        .filter(|it| it.spec.name != spec.name && runs_continuously(&it.spec) && is_twin(spec, &it.spec));
+        .filter(|it| it.spec.name != spec.name && is_persistent(&it.spec) && is_twin(spec, &it.spec));
     let common_path = |other: &ServiceSpec| {
         let is_local = |path: &&str| local_path::pin(state, other, &other.task_template, path).is_some();
         Footprint::from_spec(spec).pinnable_paths().find(is_local).map(str::to_owned)
@@ -227,8 +227,24 @@ pub fn rename_refusal(state: &State, spec: &ServiceSpec) -> Option<String> {
     ))
 }
 
-fn runs_continuously(spec: &ServiceSpec) -> bool {
-    !spec.is_stopped() && !spec.mode.is_job() && !is_job(spec)
+/// Warns if a new service would run the same image on the same local volume as another one. It may be that
+/// service under another name, with a changed setting.
+pub fn second_writer_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let is_allowed = spec.labels.get(SHARED_VOLUMES_LABEL).is_some_and(|value| value == "true");
+    let stack = spec.labels.get(LABEL_STACK).filter(|_| !is_allowed && is_persistent(spec))?;
+    let mut others =
+        state.services_of_stack(stack).filter(|it| it.spec.name != spec.name && is_persistent(&it.spec));
+    let (other, volume) = others.find_map(|it| Some((&it.spec.name, common_volume(spec, &it.spec)?)))?;
+    Some(format!(
+        "services {} and {other} run the same image on volume {volume}. If one replaces the other, remove the old \
+         one now, because two databases on one volume destroy its data",
+        spec.name
+    ))
+}
+
+/// A stopped service counts, because it can be started again.
+fn is_persistent(spec: &ServiceSpec) -> bool {
+    !spec.mode.is_job() && !is_job(spec)
 }
 
 /// Returns whether two services differ in nothing that would tell deliberate copies apart.

@@ -408,6 +408,8 @@ fn a_rename_is_noticed_as_a_second_writer_or_as_a_switch_to_other_data() {
         change(&mut spec);
         gantry_planner::volume::change::rename_refusal(&cluster.world.state, &spec).is_some()
     };
+    let other = ServiceSpec { name: "other".into(), ..old.clone() };
+    assert!(gantry_planner::volume::change::second_writer_warning(&cluster.world.state, &other).is_some());
     assert!(is_refused(|_| ()) && !is_refused(rename_volume));
     assert!(!is_refused(|spec| spec.task_template.placement.constraints.push("node.role==worker".into())));
 }
