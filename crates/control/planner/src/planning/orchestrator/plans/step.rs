@@ -344,6 +344,8 @@ impl Runner<'_, '_> {
         let is_held = |task: &Task| {
             task.status.state == TaskState::Ready
                 && task.desired_state == TaskState::Ready
+                // The service may have been renamed, and its predecessor may still be stopping.
+                && !state.tasks_of_node(&task.node_id).any(|it| !wanted(it) && holds_resources(it) && task.waits_for(it))
                 && !all().any(|it| {
                     it.slot == slot && it.id != task.id && it.node_id == task.node_id && holds_resources(it)
                 })
