@@ -505,7 +505,9 @@ pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
     });
     let removed = restored.resources().all::<Volume>().filter(|record| {
         present.resources().raw(&record.raw.key()).is_none()
-            && volume_record(restored, &record.metadata.name).is_empty()
+            && (volume_record(restored, &record.metadata.name).is_empty()
+                // A newer reservation has the name, and may be on another node.
+                || crate::reservation::with_volume(present, &record.metadata.name).is_some())
     });
     let others = [VolumeStandby::KIND, ClusterVolume::KIND, Reservation::KIND, NodePool::KIND];
     let others = others.into_iter().flat_map(|kind| restored.resources().of_kind(kind).iter());
@@ -520,5 +522,13 @@ pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
     let tasks = restored.tasks().iter().filter_map(|task| with_present_ids(restored, present, task));
     let tasks = tasks.chain(crate::lease::after_restore(restored, present));
     let tasks = tasks.map(|task| Change::force(Object::Task(Box::new(task))));
-    changes.chain(removals).chain(secrets).chain(tasks).collect()
+    // A task whose reservation has ended would create its volumes on the old node again.
+    let id =
+        |state: &State, name| state.resources().get::<Reservation>(name).map(|it| it.metadata.id.clone());
+    let ended = restored.services().iter().filter(|service| {
+        let reservation = gantry_model::offer::reservation_of(&service.spec.labels);
+        reservation.is_some_and(|name| id(restored, name) != id(present, name))
+    });
+    let ended = ended.map(|service| Change::delete(ObjectRef::Service(service.id.clone())));
+    changes.chain(removals).chain(secrets).chain(tasks).chain(ended).collect()
 }

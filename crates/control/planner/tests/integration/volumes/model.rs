@@ -212,6 +212,16 @@ impl Model {
             self.check_reasons();
         }
         self.repair_all();
+        // A plan may fail only now, when a node reports the step that its fault has ended.
+        self.seconds(12);
+        (1..=NODES).for_each(|number| self.repair(number));
+        // A fault just after a member's update pauses the update, and with it any scaling.
+        let update = self.service(PER_SLOT).and_then(|service| service.update_status.clone());
+        if update.is_some_and(|update| update.state.is_paused()) {
+            ["deploy", "update"]
+                .into_iter()
+                .for_each(|plan| self.control(plan, gantry_model::plan::PlanCommand::Retry));
+        }
         // A task that was killed during its restart delay has a successor with another delay, each of up to a
         // minute.
         let mut serving = [0; 6];
