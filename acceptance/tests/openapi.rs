@@ -172,7 +172,11 @@ fn reads(nodes: &Nodes) {
 
         [[operations]]
         include-operation-id = ["ListMembers", "ListBackups"]
-        parameters = { "path.id" = "db" }
+        parameters = { "path.id" = "db", "query.from" = "db", "query.destination" = "default" }
+
+        [[operations]]
+        include-operation-id = "InspectBackupHistoryResource"
+        parameters = { name = "services%2Fdb" }
     "#;
     let flags = ["--include-method=GET", "--mode=positive"];
     let succeeded = schemathesis(nodes, &format!("{parameters}{removal}"), &flags);

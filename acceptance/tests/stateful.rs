@@ -53,6 +53,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("stateful::backups", || with_image(1), &[backups::CASES]);
     suite.add("stateful::btrfs", || with_image(1), &[btrfs::CASES]);
     suite.add("stateful::btrfs", || with_image(3), &[btrfs::CLUSTER_CASES]);
+    suite.add("stateful::backups", || with_image(3), &[backups::CLUSTER_CASES]);
     suite.add("stateful::standby", || with_image(3), &[standby::CASES]);
     suite.add("stateful::shared_storage", || (), &[shared_storage::CASES]);
     suite.add("stateful::addons", || Fixture::new(4), &[addons::CASES]);

@@ -70,6 +70,10 @@ const GUARDS: &[Guard] = &[
         .by("only_the_first_start"),
     guard("control/planner/src/storage/volume.rs", "unconfirmed_writer", "None")
         .by("is_reported_until_its_node"),
+    // Backups of empty data displace none, and a restore makes nothing worse.
+    guard("control/planner/src/stateful/backup.rs", "is_replaced", "false").by("backups_pause_when"),
+    guard("control/planner/src/planning/orchestrator/plans/restore.rs", "undo", "false")
+        .by("a_restore_is_undone"),
 ];
 
 impl Guard {

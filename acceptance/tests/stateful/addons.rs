@@ -300,6 +300,7 @@ fn restore(fixture: &Fixture, addon: &Addon) {
     write("before");
     fixture.gantry().ok(&format!("backup create {service}"));
     write("after");
+    fixture.gantry().ok(&format!("backup verify {service}"));
     fixture.gantry().ok(&format!("backup restore --force {service}"));
     write("restored");
     assert_eq!(Vec::from_iter(stored(fixture, addon)), ["before", "restored"]);

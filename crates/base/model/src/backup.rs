@@ -1,12 +1,22 @@
 //! Backups in restic repositories (docs/guides/backup-restore.md).
 
+use crate::id::ServiceId;
+use crate::string_enum::string_enum;
 use crate::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The label that enables backups of a service. The labels of its settings start with this label and a dot.
 pub const LABEL: &str = "gantry.backup";
+
+/// The source of a backup that is a command's output.
+pub const DUMP: &str = "dump";
+
+/// Returns the source of a backup of the volumes of the replica in `slot`.
+pub fn replica_source(slot: u64) -> String {
+    format!("replica-{slot}")
+}
 
 /// A restic repository and its credentials.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +30,12 @@ pub struct Repository {
     pub password: String,
     /// The `AWS_*` variables for restic.
     pub environment: BTreeMap<String, String>,
+    /// Whether nothing may be written, not even a lock.
+    pub read_only: bool,
+    /// The ID of the cluster that new backups come from. Empty for the cluster state.
+    pub cluster: String,
+    /// The origin of new backups. Empty for the cluster state.
+    pub origin: String,
 }
 
 impl Repository {
@@ -43,6 +59,19 @@ pub struct Retention(pub BTreeMap<String, u32>);
 impl Retention {
     /// The periods of restic's `--keep-*` flags.
     pub const PERIODS: [&str; 6] = ["last", "hourly", "daily", "weekly", "monthly", "yearly"];
+
+    /// Returns the times to keep: for each period, the latest time in each of the last periods that have one.
+    /// This follows `restic forget`, in UTC.
+    pub fn kept(&self, times: &BTreeSet<Time>) -> BTreeSet<Time> {
+        let formats = ["%s%N", "%Y%j%H", "%Y%j", "%G%V", "%Y%m", "%Y"];
+        let mut kept = BTreeSet::new();
+        for (period, format) in Self::PERIODS.into_iter().zip(formats) {
+            let mut latest = Vec::from_iter(times.iter().rev().copied());
+            latest.dedup_by_key(|time| time.timestamp().strftime(format).to_string());
+            kept.extend(latest.into_iter().take(self.0.get(period).map_or(0, |count| *count as usize)));
+        }
+        kept
+    }
 }
 
 impl Default for Retention {
@@ -61,6 +90,14 @@ pub struct BackupView {
     pub id: String,
     /// What was backed up: `replica-N` or `dump`. This is the snapshot's host in restic.
     pub source: String,
+    /// The ID of the data that was backed up. Retention and "latest" stay within one origin.
+    pub origin: String,
+    /// Whether new backups of the repository's service have this origin.
+    pub is_current: bool,
+    /// Whether the backup claims the current origin, although the managers have not started it.
+    pub is_unknown: bool,
+    /// The ID of the cluster that took the backup.
+    pub cluster: String,
     /// When the snapshot was taken.
     pub time: Time,
     /// The snapshot's ID in restic.
@@ -69,4 +106,89 @@ pub struct BackupView {
     pub repository: String,
     /// Whether the backup has everything that a restore of the service needs now.
     pub complete: bool,
+}
+
+/// Identifies a backup in any destination.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BackupRef {
+    /// The name of the destination.
+    pub destination: String,
+    /// The repository's path in the destination.
+    pub repository: String,
+    /// The backup's origin.
+    pub origin: String,
+    /// The backup's ID, which is unique within its origin.
+    #[serde(rename = "ID")]
+    pub id: String,
+}
+
+string_enum! {
+    /// How well a service's data is backed up.
+    BackupHealth, "backup status":
+    /// The service has no backups.
+    Off = "none",
+    /// The destination is read-only.
+    ReadOnly = "read-only",
+    /// No backup is taken until a user restores or confirms.
+    Paused = "paused",
+    /// The latest backup has failed.
+    Failed = "failed",
+    /// The latest check of the repository has failed.
+    CheckFailed = "check-failed",
+    /// The latest verification has failed.
+    VerifyFailed = "verify-failed",
+    /// The latest backup is much smaller than earlier ones.
+    Shrunk = "shrunk",
+    /// The first backup has yet to be taken.
+    Pending = "pending",
+    /// The latest backup, check and verification have succeeded.
+    Ok = "ok",
+}
+
+/// A service that has data, and the state of its backups.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupCoverage {
+    /// The service's ID.
+    #[serde(rename = "ServiceID")]
+    pub service_id: ServiceId,
+    /// The service's name.
+    pub service: String,
+    /// The state of the backups.
+    pub status: BackupHealth,
+    /// When the latest complete backup began.
+    pub backed_up_at: Option<Time>,
+    /// The size of that backup's largest replica or its dump, in bytes before compression.
+    pub bytes: u64,
+    /// When the repository last passed a check.
+    pub checked_at: Option<Time>,
+    /// When a backup was last verified.
+    pub verified_at: Option<Time>,
+    /// The writable volumes and host paths that backups leave out.
+    pub omitted: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_keeps_the_latest_backup_of_each_period() {
+        let time = |text: &str| Time::from(format!("{text}:00Z").parse::<jiff::Timestamp>().unwrap());
+        let all =
+            ["2026-11-30T03", "2026-12-27T03", "2026-12-31T03", "2027-01-03T03", "2027-01-03T09"].map(time);
+        for (period, count, kept) in [
+            ("last", 2, &[3, 4][..]),
+            ("hourly", 2, &[3, 4]),
+            ("daily", 2, &[2, 4]),
+            // The last week of 2026 ends on January 3.
+            ("weekly", 2, &[1, 4]),
+            ("monthly", 9, &[0, 2, 4]),
+            ("yearly", 9, &[2, 4]),
+        ] {
+            let found = Retention([(period.to_owned(), count)].into()).kept(&all.into());
+            assert_eq!(found, kept.iter().map(|index| all[*index]).collect(), "{period}");
+        }
+    }
 }

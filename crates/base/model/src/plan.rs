@@ -11,7 +11,7 @@
 //!              or skip │ └───── pause ───▶ paused
 //! ```
 
-use crate::backup::{Repository, Retention};
+use crate::backup::{BackupRef, Repository};
 use crate::id::{NodeId, ServiceId, TaskId};
 use crate::is_zero;
 use crate::member::StartReason;
@@ -76,6 +76,11 @@ impl Plan {
     pub fn is_unfinished(&self) -> bool {
         matches!(self.state, PlanState::Running | PlanState::Paused | PlanState::Failed)
             && self.current().is_some()
+    }
+
+    /// Returns whether the plan has continued after a failure.
+    pub fn has_failed_step(&self) -> bool {
+        self.steps.iter().any(|step| step.state == StepState::Failed)
     }
 
     /// Returns whether the service's other plans must wait for this one.
@@ -198,12 +203,45 @@ pub enum OperationKind {
     Backup(BackupSource),
     /// Backs up a snapshot of the running container's volume, as the backup with this ID.
     BackupSnapshot(String),
-    /// Deletes expired backups.
-    Prune(Retention),
-    /// Checks that a backup exists.
-    CheckBackup(BackupSource),
-    /// Restores a backup to the stopped container's volumes, or to the input of a command.
-    Restore(BackupSource),
+    /// Counts the backups of other origins.
+    FindBackups,
+    /// Deletes backups of the current origin. An entry is `ID`, or `ID/SOURCE` for one part of a backup. The
+    /// leader chooses them when the step begins.
+    Prune(Vec<String>),
+    /// Checks the repository, and reads part `.0` of `.1` of its data.
+    Check(u32, u32),
+    /// Downloads and verifies a backup of the volumes, for the restore with this ID.
+    Download(BackupRef, String),
+    /// Replaces the stopped container's volumes with the download of the restore with this ID.
+    Swap(String),
+    /// Gives the stopped container's volumes the data that they had before the restore with this ID.
+    Revert(String),
+    /// Deletes the download of the restore with this ID.
+    Discard(String),
+    /// Downloads and verifies a dump, copies the volumes aside if there is room, and loads the dump. Counts 1
+    /// once the volumes are copied.
+    Load {
+        /// The dump.
+        backup: BackupRef,
+        /// The shell command that reads it.
+        command: String,
+        /// The ID of the restore.
+        restore: String,
+    },
+    /// Restores a backup into an isolated copy of the container, and removes the copy again.
+    Verify(Verification),
+}
+
+/// How to try a backup out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Verification {
+    /// The backup.
+    pub backup: BackupRef,
+    /// The shell command that reads a dump. `None` means that the backup has volumes.
+    pub restore_command: Option<String>,
+    /// A shell command that must succeed in the copy.
+    pub command: Option<String>,
 }
 
 /// A container that a step runs with the settings of its service.
@@ -227,14 +265,14 @@ pub struct JobStep {
     pub timeout_millis: u64,
 }
 
-/// Identifies a backup and its content.
+/// The ID and the content of a new backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BackupSource {
     /// The backup's ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// The shell command that writes or reads a dump. `None` means the volumes.
+    /// The shell command that prints a dump. `None` means the volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
 }
@@ -242,7 +280,27 @@ pub struct BackupSource {
 impl OperationKind {
     /// Returns whether the operation needs the backup repository.
     pub fn uses_repository(&self) -> bool {
-        !matches!(self, Self::Run(_) | Self::Job(_) | Self::ClearVolumes)
+        !matches!(
+            self,
+            Self::Run(_)
+                | Self::Job(_)
+                | Self::ClearVolumes
+                | Self::Swap(_)
+                | Self::Revert(_)
+                | Self::Discard(_)
+        )
+    }
+
+    /// Returns the backup that the operation restores.
+    pub fn restored(&self) -> Option<&BackupRef> {
+        if let Self::Download(backup, _)
+        | Self::Load { backup, .. }
+        | Self::Verify(Verification { backup, .. }) = self
+        {
+            Some(backup)
+        } else {
+            None
+        }
     }
 }
 
@@ -264,8 +322,14 @@ impl std::fmt::Display for Action {
             Self::Execute(OperationKind::Preload) => "preload",
             Self::Execute(OperationKind::Backup(_) | OperationKind::BackupSnapshot(_)) => "back-up",
             Self::Execute(OperationKind::Prune(_)) => "prune",
-            Self::Execute(OperationKind::CheckBackup(_)) => "check-backup",
-            Self::Execute(OperationKind::Restore(_)) => "restore",
+            Self::Execute(OperationKind::FindBackups) => "find-backups",
+            Self::Execute(OperationKind::Check(..)) => "check",
+            Self::Execute(OperationKind::Download(..)) => "download",
+            Self::Execute(OperationKind::Swap(_)) => "swap",
+            Self::Execute(OperationKind::Revert(_)) => "revert",
+            Self::Execute(OperationKind::Discard(_)) => "discard",
+            Self::Execute(OperationKind::Load { .. }) => "load",
+            Self::Execute(OperationKind::Verify(_)) => "verify",
         })
     }
 }
@@ -294,8 +358,12 @@ pub enum PlanRequest {
     Control(String, PlanCommand),
     /// Replaces the member in a slot, optionally on the named node.
     Replace(u64, Option<String>),
-    /// Restores the backup with this ID.
-    Restore(String),
+    /// Restores a backup.
+    Restore(BackupRef),
+    /// Verifies a backup.
+    Verify(BackupRef),
+    /// Confirms that the service's current data is to be backed up, although it is new or has shrunk.
+    ConfirmBackups,
 }
 
 string_enum! {
@@ -311,7 +379,7 @@ string_enum! {
     Retry = "retry",
     /// Continues with the next step.
     Skip = "skip",
-    /// Ends the plan, and releases the replicas that it holds.
+    /// Ends the plan, and releases the replicas that it holds. A restore of volumes is undone first.
     Cancel = "cancel",
 }
 

@@ -36,7 +36,7 @@ impl StateBackupController {
 impl Controller for StateBackupController {
     const NAME: &'static str = "state-backup";
     type Observation = ();
-    /// The destination, and the cluster's ID.
+    /// The destination, and the host of the snapshots.
     type Effect = (BackupConfig, String);
 
     async fn observe(&mut self, _: &Term) -> Result<()> {
@@ -51,7 +51,8 @@ impl Controller for StateBackupController {
         if let Some((config, record)) = config.zip(state.cluster()) {
             match next_state_backup(config.spec, config.status) {
                 Some(due) if due <= now => {
-                    step.effects.push((config.spec.clone(), record.cluster.id.to_string()))
+                    let host = format!("{}-{}", record.cluster.id, config.status.origin);
+                    step.effects.push((config.spec.clone(), host.trim_end_matches('-').to_owned()));
                 }
                 due => step.wake_at = due,
             }
@@ -91,13 +92,14 @@ async fn run(cluster: Cluster, config: BackupConfig, id: String) {
 }
 
 /// The store key is saved too, so that the backup password is all that a restore needs. The snapshots are
-/// named after the cluster, so that a new, empty cluster does not expire those of the cluster that it
-/// replaces.
+/// named after the cluster and its origin, so that it expires only its own.
 async fn back_up(cluster: &Cluster, config: &BackupConfig, id: &str) -> std::result::Result<(), BackupError> {
-    let restic = Restic(config.cluster_repository());
+    let (restic, key_host) = (Restic(config.cluster_repository()), format!("{id}-key"));
     let backup = cluster.now().strftime("%Y%m%dT%H%M%SZ").to_string();
     restic.open().await?;
-    restic.back_up_bytes("store.key", &format!("{id}-key"), &backup, cluster.store_key()?.as_bytes()).await?;
+    restic.back_up_bytes("store.key", &key_host, &backup, cluster.store_key()?.as_bytes()).await?;
     restic.back_up_bytes("cluster.backup", id, &backup, &cluster.backup().await?).await?;
-    Ok(restic.prune(&Retention::default()).await?)
+    restic.prune(&[id, &key_host], &Retention::default()).await?;
+    // The repository is small enough to read all of it.
+    Ok(restic.check_data(1, 1).await?)
 }

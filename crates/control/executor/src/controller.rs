@@ -736,6 +736,7 @@ impl TaskController for Controller {
             hostname: view.spec.hostname.clone(),
             volumes: self.volumes(&view).await,
             role: self.role(&view).to_owned(),
+            count: None,
         })
     }
 }

@@ -283,7 +283,7 @@ impl Executor for NodeExecutor {
         if let Some(operation) =
             task.task.operation.as_deref().filter(|_| task.task.plan_job().is_none()).cloned()
         {
-            return Arc::new(operation::OperationController { engine, slot: task.task.slot, operation });
+            return Arc::new(operation::OperationController::new(engine, task, operation));
         }
         let own = OwnNetworks { networks: Arc::clone(&self.networks), known: Arc::clone(&self.own_networks) };
         let images = Arc::clone(&self.puller);

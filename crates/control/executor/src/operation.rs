@@ -1,20 +1,38 @@
 //! Runs a step of a plan: a command in a replica's container, or a backup or restore of its volumes.
 
+mod verify;
+
 use crate::find;
 use crate::hooks::OUTPUT_TAIL_BYTES;
-use crate::restic::{Restic, ResticError, Snapshot, backup_tag};
+use crate::restic::{INCOMPLETE, Restic, ResticError, Snapshot, backup_tag};
 use futures_util::StreamExt;
-use gantry_cluster::executor::{Adopted, TaskController, TaskError, TaskExit, async_trait};
+use gantry_cluster::executor::{Adopted, TaskContext, TaskController, TaskError, TaskExit, async_trait};
 use gantry_engine::{Attachment, ContainerView, Engine, ExecSpec, ExecStart, MountPoint, StdStream};
+use gantry_model::backup::{BackupRef, DUMP, replica_source};
+use gantry_model::error::chain;
 use gantry_model::id::ExecId;
 use gantry_model::plan::{BackupSource, Operation, OperationKind};
 use gantry_model::task::TaskContainerStatus;
-use std::io;
+use std::fs::File;
+use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-/// The restic host and file name of a dump.
-const DUMP: &str = "dump";
+/// Runs its first argument so that a pipeline fails if any of its commands does. Debian 12's `sh` cannot, but
+/// its images have Bash.
+const PIPEFAIL: &str = r#"if (set -o pipefail) 2>/dev/null; then exec /bin/sh -o pipefail -c "$1"; fi
+if command -v bash >/dev/null; then exec bash -o pipefail -c "$1"; fi
+case $1 in *[!\|]\|[!\|]*)
+  echo "the image has no shell with pipefail, so a failure in the pipeline would go unnoticed. Remove the pipe" >&2
+  exit 2
+esac
+exec /bin/sh -c "$1""#;
+/// A download leaves this many bytes free for the running services, or a tenth of the free space if that is
+/// less.
+const RESERVED_BYTES: u64 = 1 << 30;
+const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Prefix of the tags `volume=NAME:MOUNT_POINT`. A restore goes by mount point, because the name of an
 /// anonymous volume differs in a new cluster.
 const VOLUME_TAG: &str = "volume=";
@@ -30,15 +48,28 @@ enum StepError {
     NoVolumes,
     #[error("container {container} is writing to volume {volume}. Stop it, or set backup.command")]
     Written { volume: String, container: String },
-    #[error(
-        "no backup {id} of {subject} exists in {url}. See `gantry backup ls`. To restore a dump, the service \
-         needs backup.command, and to restore volumes, it must not have it"
-    )]
+    #[error("no backup {id} of {subject} exists in {url}. See `gantry backup ls`")]
     NoBackup { id: String, subject: String, url: String },
     #[error("the backup has no volume for {0}")]
     NoVolumeInBackup(String),
     #[error("the command exited with code {code}{}{output}", if output.is_empty() { "" } else { ": " })]
     Exit { code: i32, output: String },
+    #[error(
+        "the backup does not fit in the {0} MiB that are free beside the current data. Free some disk space"
+    )]
+    NoSpace(u64),
+    #[error("the disk has too little room for a copy of the volumes")]
+    NoRoomForCopy,
+    #[error(transparent)]
+    Transfer(#[from] gantry_engine::TransferError),
+    #[error("the copy has exited with code {code}: {output}")]
+    CopyExited { code: i32, output: String },
+    #[error("the copy has failed its health check: {0}")]
+    CopyUnhealthy(String),
+    #[error(transparent)]
+    Spec(#[from] crate::container::SpecError),
+    #[error("the step was interrupted")]
+    Join(#[from] tokio::task::JoinError),
     #[error("the backup command printed nothing")]
     EmptyDump,
     #[error("failed to transfer the dump")]
@@ -53,9 +84,13 @@ type Result<T> = std::result::Result<T, StepError>;
 
 /// Controller for a task that runs an [`Operation`].
 pub(crate) struct OperationController {
-    pub engine: Engine,
-    pub slot: u64,
-    pub operation: Operation,
+    engine: Engine,
+    context: TaskContext,
+    operation: Operation,
+    /// Held while a copy is created, which continues even if the operation is canceled.
+    creating: Arc<tokio::sync::Mutex<()>>,
+    /// What the operation has counted, once it has succeeded.
+    count: OnceLock<u64>,
 }
 
 /// A command in a container. It is killed when it is dropped.
@@ -99,12 +134,14 @@ impl Process<'_> {
 }
 
 impl OperationController {
+    pub fn new(engine: Engine, context: TaskContext, operation: Operation) -> Self {
+        Self { engine, context, operation, creating: Arc::default(), count: OnceLock::new() }
+    }
+
     async fn run(&self) -> Result<()> {
+        let report = |count: u64| _ = self.count.set(count);
         match &self.operation.kind {
-            OperationKind::Run(command) => {
-                let (process, attachment) = self.exec(command, false).await?;
-                process.finish(attachment.output, None).await.map(drop)
-            }
+            OperationKind::Run(command) => self.run_command(&self.container()?, &[command]).await,
             // A job has the controller of an ordinary task.
             OperationKind::Job(_) => Err(StepError::NoContainer),
             OperationKind::ClearVolumes => {
@@ -113,25 +150,67 @@ impl OperationController {
                 }
                 Ok(())
             }
-            OperationKind::Preload => self.back_up_volumes(None, false).await,
-            OperationKind::BackupSnapshot(id) => self.back_up_volumes(Some(id), true).await,
+            OperationKind::FindBackups => {
+                let restic = self.restic()?;
+                let is_foreign = |it: &Snapshot| it.backup().is_some() && it.origin() != restic.0.origin;
+                report(restic.snapshots().await?.into_iter().filter(is_foreign).count() as u64);
+                Ok(())
+            }
+            OperationKind::Preload => self.back_up_volumes(None, false).await.map(drop),
+            OperationKind::BackupSnapshot(id) => self.back_up_volumes(Some(id), true).await.map(report),
             OperationKind::Backup(BackupSource { id, command: None }) => {
-                self.back_up_volumes(Some(id), false).await
+                self.back_up_volumes(Some(id), false).await.map(report)
             }
             OperationKind::Backup(BackupSource { id, command: Some(command) }) => {
-                self.back_up_dump(id, command).await
+                self.back_up_dump(id, command).await.map(report)
             }
-            OperationKind::Prune(retention) => {
+            OperationKind::Prune(unwanted) => {
                 let restic = self.restic()?;
                 restic.open().await?;
-                restic.forget(|it| it.backup().is_none() && it.hostname.starts_with("preload-")).await?;
-                Ok(restic.prune(retention).await?)
+                let is_unwanted = |it: &Snapshot| match it.backup() {
+                    Some(id) => {
+                        unwanted.iter().any(|one| one == id || *one == format!("{id}/{}", it.hostname))
+                    }
+                    None => it.hostname.starts_with("preload-"),
+                };
+                Ok(restic.forget(true, is_unwanted).await?)
             }
-            OperationKind::CheckBackup(source) => self.snapshot(source).await.map(drop),
-            OperationKind::Restore(source) => match (self.snapshot(source).await?, &source.command) {
-                (snapshot, Some(command)) => self.restore_dump(&snapshot, command).await,
-                (snapshot, None) => self.restore_volumes(&snapshot).await,
-            },
+            OperationKind::Check(part, parts) => {
+                let restic = self.restic()?;
+                restic.open().await?;
+                Ok(restic.check_data(*part, *parts).await?)
+            }
+            OperationKind::Download(backup, restore) => {
+                self.download(backup, &self.volumes().await?, restore).await
+            }
+            OperationKind::Swap(restore) => {
+                for volume in self.volumes().await? {
+                    log_replaced(&volume.name, self.engine.volumes.swap(&volume.name, restore).await?);
+                }
+                Ok(())
+            }
+            OperationKind::Revert(restore) => {
+                for volume in self.volumes().await? {
+                    self.engine.volumes.revert(&volume.name, restore).await?;
+                }
+                Ok(())
+            }
+            OperationKind::Discard(restore) => {
+                self.engine.volumes.discard_staged(restore);
+                Ok(())
+            }
+            OperationKind::Load { backup, command, restore } => {
+                let dump = self.download_dump(backup).await?;
+                match self.copy_aside(&dump, restore).await {
+                    Ok(()) => report(1),
+                    // A database may need its dump most when its disk is full.
+                    Err(error) => {
+                        tracing::warn!(error = chain(&error), "loading a dump without a copy of the data")
+                    }
+                }
+                self.load(&self.container()?, dump, command).await
+            }
+            OperationKind::Verify(verification) => Box::pin(self.verify(verification)).await,
         }
     }
 
@@ -141,10 +220,6 @@ impl OperationController {
 
     fn restic(&self) -> Result<Restic> {
         self.operation.repository.clone().map(Restic).ok_or(StepError::NoRepository)
-    }
-
-    fn replica(&self) -> String {
-        format!("replica-{}", self.slot)
     }
 
     /// Returns the mounts of the volumes that hold the replica's data. Caches and shared storage have no ID.
@@ -161,16 +236,27 @@ impl OperationController {
         Ok(volumes)
     }
 
-    async fn exec(&self, command: &str, has_input: bool) -> Result<(Process<'_>, Attachment)> {
+    async fn run_command(&self, container: &ContainerView, arguments: &[&str]) -> Result<()> {
+        let (process, attachment) = self.exec(container, arguments, false).await?;
+        process.finish(attachment.output, None).await.map(drop)
+    }
+
+    /// Starts `sh -c` with `arguments`.
+    async fn exec(
+        &self,
+        container: &ContainerView,
+        arguments: &[&str],
+        has_input: bool,
+    ) -> Result<(Process<'_>, Attachment)> {
         let spec = ExecSpec {
-            cmd: ["/bin/sh", "-c", command].map(str::to_owned).into(),
+            cmd: ["/bin/sh", "-c"].iter().chain(arguments).map(|word| (*word).to_owned()).collect(),
             env: self.operation.env.clone(),
             attach_stdin: has_input,
             attach_stdout: true,
             attach_stderr: true,
             ..ExecSpec::default()
         };
-        let id = self.engine.processes.create(self.container()?.id.as_str(), spec).await?;
+        let id = self.engine.processes.create(container.id.as_str(), spec).await?;
         let process = Process { engine: &self.engine, id };
         let started =
             self.engine.processes.start(&process.id, ExecStart::Attached { console_size: None }).await?;
@@ -178,8 +264,10 @@ impl OperationController {
     }
 
     /// Backs up the volumes as the backup `id`. Without an ID, only uploads them while they are in use.
-    async fn back_up_volumes(&self, id: Option<&str>, from_snapshot: bool) -> Result<()> {
-        let (restic, volumes, replica) = (self.restic()?, self.volumes().await?, self.replica());
+    /// Returns their size in bytes.
+    async fn back_up_volumes(&self, id: Option<&str>, from_snapshot: bool) -> Result<u64> {
+        let (restic, volumes, replica) =
+            (self.restic()?, self.volumes().await?, replica_source(self.context.task.slot));
         if volumes.is_empty() {
             return Err(StepError::NoVolumes);
         }
@@ -193,26 +281,34 @@ impl OperationController {
         let is_parent = |snapshot: &Snapshot| snapshot.hostname == replica && snapshot.backup().is_some();
         let Some(id) = id else {
             self.check_writers(&volumes, Some(&self.container()?))?;
-            let parent = restic.snapshots().await?.into_iter().rfind(is_parent);
+            let parent = restic.own_snapshots().await?.into_iter().rfind(is_parent);
             return match restic
-                .back_up_paths(dir, &paths, &format!("preload-{}", self.slot), &[], parent.as_ref())
+                .back_up_paths(
+                    dir,
+                    &paths,
+                    &format!("preload-{}", self.context.task.slot),
+                    &[],
+                    parent.as_ref(),
+                )
                 .await
             {
                 // Files may vanish while the container runs.
-                Err(ResticError::Failed { message, .. }) if message.contains("could not be read") => Ok(()),
+                Err(ResticError::Failed { code: Some(INCOMPLETE), .. }) => Ok(0),
                 other => Ok(other?),
             };
         };
         let check_writers = || if from_snapshot { Ok(()) } else { self.check_writers(&volumes, None) };
         check_writers()?;
-        let parent = restic.snapshots().await?.into_iter().rfind(is_parent);
+        let parent = restic.own_snapshots().await?.into_iter().rfind(is_parent);
         let tags = volumes.iter().map(|volume| volume_tag(&volume.name, volume)).chain([backup_tag(id)]);
         let saved = restic.back_up_paths(dir, &paths, &replica, &Vec::from_iter(tags), parent.as_ref()).await;
-        let saved = saved.map_err(StepError::from).and_then(|()| check_writers());
+        let saved = saved.map_err(StepError::from).and_then(|bytes| check_writers().map(|()| bytes));
         if saved.is_err() {
             // restic saves a snapshot even if it could not read every file.
             drop(
-                restic.forget(|snapshot| snapshot.hostname == replica && snapshot.backup() == Some(id)).await,
+                restic
+                    .forget(false, |snapshot| snapshot.hostname == replica && snapshot.backup() == Some(id))
+                    .await,
             );
         }
         saved
@@ -232,12 +328,12 @@ impl OperationController {
         Ok(())
     }
 
-    async fn back_up_dump(&self, id: &str, command: &str) -> Result<()> {
+    async fn back_up_dump(&self, id: &str, command: &str) -> Result<u64> {
         let restic = self.restic()?;
         restic.open().await?;
         // On an early return, restic is killed with its input still open, so it saves no snapshot.
         let mut child = restic.back_up_stdin(DUMP, DUMP, id)?;
-        let (process, attachment) = self.exec(command, false).await?;
+        let (process, attachment) = self.exec(&self.container()?, &[PIPEFAIL, "sh", command], false).await?;
         let sink = child.stdin.as_mut().map(|input| input as _);
         let pipe = match process.finish(attachment.output, sink).await {
             Ok(0) => return Err(StepError::EmptyDump),
@@ -246,22 +342,29 @@ impl OperationController {
             Err(error @ StepError::Pipe(_)) => Err(error),
             Err(error) => return Err(error),
         };
-        restic.check("backup", child.wait_with_output().await.map_err(ResticError::from)?)?;
-        pipe
+        let bytes = restic.finish_backup(child).await?;
+        pipe.map(|()| bytes)
     }
 
-    async fn snapshot(&self, BackupSource { id, command }: &BackupSource) -> Result<Snapshot> {
+    async fn snapshot(&self, BackupRef { id, origin, .. }: &BackupRef, subject: String) -> Result<Snapshot> {
         let restic = self.restic()?;
-        let subject = if command.is_some() { DUMP.to_owned() } else { self.replica() };
-        let is_wanted = |it: &Snapshot| it.hostname == subject && it.backup() == Some(id);
+        let is_wanted =
+            |it: &Snapshot| it.hostname == subject && it.backup() == Some(id) && it.origin() == origin;
         let found = restic.snapshots().await?.into_iter().rfind(is_wanted);
         found.ok_or_else(|| StepError::NoBackup { id: id.clone(), subject, url: restic.0.url() })
     }
 
-    async fn restore_volumes(&self, snapshot: &Snapshot) -> Result<()> {
-        let volumes = self.volumes().await?;
-        let mut restored = Vec::new();
-        for volume in &volumes {
+    /// Stages the data that a backup has for the mount points of `volumes`.
+    async fn download(&self, backup: &BackupRef, volumes: &[MountPoint], restore: &str) -> Result<()> {
+        let restic = self.restic()?;
+        if volumes.is_empty() {
+            return Err(StepError::NoVolumes);
+        }
+        let (snapshot, disk) = (
+            self.snapshot(backup, replica_source(self.context.task.slot)).await?,
+            self.engine.volumes.temp_file()?,
+        );
+        for volume in volumes {
             let mut names = snapshot.tags.iter().filter_map(|tag| {
                 let name = tag.strip_prefix(VOLUME_TAG)?.split_once(':')?.0;
                 (*tag == volume_tag(name, volume) && gantry_model::container::check_volume_name(name).is_ok())
@@ -269,36 +372,99 @@ impl OperationController {
             });
             let name = names.next().ok_or_else(|| StepError::NoVolumeInBackup(volume.destination.clone()))?;
             let new = self.engine.volumes.begin_replacement(&volume.name, &data_path(name)).await?;
-            self.restic()?.restore(snapshot, name, new.root()).await?;
-            restored.push((&volume.name, new));
-        }
-        if restored.is_empty() {
-            return Err(StepError::NoVolumes);
-        }
-        for (volume, new) in restored {
-            log_replaced(volume, new.commit().await?);
+            while_space_remains(&disk, restic.restore(&snapshot, name, new.root())).await?;
+            new.stage(restore).await?;
         }
         Ok(())
     }
 
-    async fn restore_dump(&self, snapshot: &Snapshot, command: &str) -> Result<()> {
-        let restic = self.restic()?;
-        let mut child =
-            restic.command("dump").args([&snapshot.id, DUMP]).spawn().map_err(ResticError::from)?;
-        let (process, Attachment { mut input, output, .. }) = self.exec(command, true).await?;
+    async fn download_dump(&self, backup: &BackupRef) -> Result<File> {
+        let (snapshot, mut file) =
+            (self.snapshot(backup, DUMP.to_owned()).await?, self.engine.volumes.temp_file()?);
+        let copy = file.try_clone().map_err(StepError::Pipe)?;
+        while_space_remains(&file, self.restic()?.dump(&snapshot, DUMP, copy)).await?;
+        file.rewind().map_err(StepError::Pipe)?;
+        Ok(file)
+    }
+
+    /// Copies the volumes as they are at one moment, and pauses the container only for the last changes.
+    async fn copy_aside(&self, dump: &File, restore: &str) -> Result<()> {
+        let (volumes, store) = (self.volumes().await?, &self.engine.volumes);
+        if volumes.is_empty() {
+            return Err(StepError::NoVolumes);
+        }
+        if volumes.iter().all(|volume| store.can_revert(&volume.name, restore)) {
+            // An earlier attempt has made the copy, and may have changed the data since.
+            return Ok(());
+        }
+        let (mut copies, mut needed) = (Vec::new(), dump.metadata().map_err(StepError::Pipe)?.len());
+        for volume in &volumes {
+            // The loaded data needs room too.
+            needed += 2 * store.plain_size(&volume.name).await.unwrap_or_default();
+            copies.push(store.begin_copy(&volume.name).await?);
+        }
+        if free_space(dump) < needed {
+            return Err(StepError::NoRoomForCopy);
+        }
+        let pass = async |mut copies: Vec<gantry_engine::VolumeCopy>, is_final| -> Result<_> {
+            let copy = move || copies.iter_mut().try_for_each(|copy| copy.pass(is_final)).map(|()| copies);
+            Ok(gantry_task::spawn_blocking(copy).await??)
+        };
+        // The second pass takes over what has changed during the long first one.
+        let copies = pass(pass(copies, false).await?, false).await?;
+        let container = self.container()?.id;
+        self.engine.containers.pause(container.as_str()).await?;
+        let copies = pass(copies, true).await;
+        self.engine.containers.unpause(container.as_str()).await?;
+        for (volume, copy) in volumes.iter().zip(copies?) {
+            log_replaced(&volume.name, Some(copy.set_aside(restore).await?));
+        }
+        Ok(())
+    }
+
+    async fn load(&self, container: &ContainerView, file: File, command: &str) -> Result<()> {
+        let (process, Attachment { mut input, output, .. }) =
+            self.exec(container, &[PIPEFAIL, "sh", command], true).await?;
         let feed = async {
-            let Some((dump, input)) = child.stdout.as_mut().zip(input.as_mut()) else { return Ok(()) };
-            if tokio::io::copy(dump, input).await.is_err() {
+            let Some(input) = input.as_mut() else { return Ok(()) };
+            match tokio::io::copy(&mut tokio::fs::File::from_std(file), input).await {
+                Ok(_) => input.shutdown().await.map_err(StepError::Pipe),
                 // The command has stopped reading, and its exit code decides.
-                return Ok(());
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) =>
+                {
+                    Ok(())
+                }
+                // The input stays open, so that a partial dump is never committed.
+                Err(error) => Err(StepError::Pipe(error)),
             }
-            // The input is closed only after restic has succeeded, so that a partial dump is never committed.
-            restic.check("dump", child.wait_with_output().await.map_err(ResticError::from)?)?;
-            input.shutdown().await.map_err(StepError::Pipe)
         };
         let restored = tokio::try_join!(feed, process.finish(output, None));
         drop(process);
         restored.map(drop)
+    }
+}
+
+/// Returns the bytes that are free on the file system of `file`.
+fn free_space(file: &File) -> u64 {
+    rustix::fs::fstatvfs(file).map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
+}
+
+/// Ends a download before it fills the file system of `disk`. Its size would not tell whether it fits,
+/// because files can be sparse and file systems can compress.
+async fn while_space_remains(
+    disk: &File,
+    download: impl Future<Output = std::result::Result<(), ResticError>>,
+) -> Result<()> {
+    let before = free_space(disk);
+    let is_full = async {
+        while free_space(disk) > RESERVED_BYTES.min(before / 10) {
+            tokio::time::sleep(SPACE_POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        result = download => Ok(result?),
+        () = is_full => Err(StepError::NoSpace(before >> 20)),
     }
 }
 
@@ -339,7 +505,12 @@ impl TaskController for OperationController {
 
     // The agent drops the future of `wait`, which kills the processes.
     async fn stop(&self) -> std::result::Result<(), TaskError> {
-        Ok(())
+        if let (OperationKind::Load { .. }, Ok(container)) = (&self.operation.kind, self.container()) {
+            // It is paused only if the step, or an earlier daemon, has ended during the last pass of the
+            // copy.
+            drop(self.engine.containers.unpause(container.id.as_str()).await);
+        }
+        Ok(self.remove_copy().await?)
     }
 
     async fn remove(&self) -> std::result::Result<(), TaskError> {
@@ -347,6 +518,30 @@ impl TaskController for OperationController {
     }
 
     async fn container(&self) -> Option<TaskContainerStatus> {
-        None
+        Some(TaskContainerStatus { count: Some(*self.count.get()?), ..TaskContainerStatus::default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PIPEFAIL;
+
+    #[test]
+    fn a_failure_early_in_a_pipeline_is_never_a_success() {
+        // Without Bash, the result depends on whether this machine's `sh` has pipefail.
+        for path in ["/usr/bin:/bin", "/nonexistent"] {
+            let succeeds = |command: &str| {
+                let mut shell = std::process::Command::new("/bin/sh");
+                shell
+                    .env("PATH", path)
+                    .args(["-c", PIPEFAIL, "sh", command])
+                    .output()
+                    .unwrap()
+                    .status
+                    .success()
+            };
+            assert!(!succeeds("false | true") && succeeds("false || true"), "{path}");
+            assert!(succeeds("true | true") || path == "/nonexistent");
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the node's `restic` executable. Works with restic 0.14 and later.
 //!
-//! A snapshot's host is its source: `replica-N`, `dump`, or the ID of a cluster. The tag `backup=ID` joins
-//! the snapshots of one backup.
+//! A snapshot's host is its source: `replica-N`, `dump`, or the ID of a cluster. The tags `cluster=ID` and
+//! `origin=ID` say where a service's snapshot comes from, and `backup=ID` joins the snapshots of one backup.
 
 use gantry_model::backup::{BackupView, Repository, Retention};
 use jiff::Timestamp;
@@ -27,8 +27,10 @@ const INHERITED: [&str; 10] = [
     "no_proxy",
 ];
 const BACKUP_TAG: &str = "backup=";
-/// The number of trailing characters of restic's output that an error includes.
-const MAX_MESSAGE_LEN: usize = 500;
+const CLUSTER_TAG: &str = "cluster=";
+const ORIGIN_TAG: &str = "origin=";
+/// The exit code of `restic backup` if it has saved a snapshot without some files.
+pub(crate) const INCOMPLETE: i32 = 3;
 /// The exit code of `setpriv` if it cannot find the program.
 const NOT_FOUND: i32 = 127;
 
@@ -53,11 +55,13 @@ pub enum ResticError {
         command: &'static str,
         /// The repository.
         url: String,
-        /// The end of restic's error output.
+        /// The cause, from restic's error output.
         message: String,
+        /// The exit code, unless restic was killed.
+        code: Option<i32>,
     },
-    /// restic's list of snapshots has an unknown format.
-    #[error("failed to parse the output of restic snapshots")]
+    /// restic's JSON output has an unknown format.
+    #[error("failed to parse the output of restic")]
     Output(#[from] serde_json::Error),
 }
 
@@ -77,8 +81,22 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// Returns the ID of the backup that the snapshot belongs to. A preload belongs to none.
     pub fn backup(&self) -> Option<&str> {
-        self.tags.iter().find_map(|tag| tag.strip_prefix(BACKUP_TAG))
+        self.tag(BACKUP_TAG)
     }
+
+    pub fn origin(&self) -> &str {
+        self.tag(ORIGIN_TAG).unwrap_or_default()
+    }
+
+    fn tag(&self, prefix: &str) -> Option<&str> {
+        self.tags.iter().find_map(|tag| tag.strip_prefix(prefix))
+    }
+}
+
+/// The last line of `restic backup --json`.
+#[derive(Deserialize)]
+struct Summary {
+    total_bytes_processed: u64,
 }
 
 /// A client for one repository. Dropping a method's future kills restic.
@@ -105,12 +123,25 @@ impl Restic {
         if output.status.code() == Some(NOT_FOUND) {
             return Err(ResticError::NotInstalled);
         }
-        let text = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-        let message = match text.chars().count() {
-            0 => output.status.to_string(),
-            length => text.chars().skip(length.saturating_sub(MAX_MESSAGE_LEN)).collect(),
-        };
-        Err(ResticError::Failed { command, url: self.0.url(), message })
+        let message =
+            cause(&String::from_utf8_lossy(&output.stderr)).unwrap_or_else(|| output.status.to_string());
+        Err(ResticError::Failed { command, url: self.0.url(), message, code: output.status.code() })
+    }
+
+    /// Waits for a backup, and returns the size of its files in bytes.
+    pub(crate) async fn finish_backup(&self, child: Child) -> Result<u64> {
+        let output = self.check("backup", child.wait_with_output().await?)?;
+        let last = output.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+        Ok(serde_json::from_slice::<Summary>(last)?.total_bytes_processed)
+    }
+
+    fn backup_command(&self, source: &str, tags: &[String]) -> Command {
+        let mut command = self.command("backup");
+        command.args(["--quiet", "--json", "--host", source]);
+        let own = [(CLUSTER_TAG, &self.0.cluster), (ORIGIN_TAG, &self.0.origin)].into_iter();
+        command.args(own.filter(|(_, id)| !id.is_empty()).map(|(prefix, id)| format!("--tag={prefix}{id}")));
+        command.args(tags.iter().map(|tag| format!("--tag={tag}")));
+        command
     }
 
     async fn run<A: AsRef<OsStr>>(
@@ -132,12 +163,16 @@ impl Restic {
         }
     }
 
-    /// Checks the password of the repository, or creates the repository if it does not exist.
+    /// Checks the password of the repository, or creates the repository if it does not exist and may be
+    /// written to.
     ///
     /// # Errors
     ///
     /// Fails if restic is missing, the destination is unreachable, or the password is wrong.
     pub async fn init(&self) -> Result<()> {
+        if self.0.read_only {
+            return self.run("cat", ["config", "--no-lock"]).await.map(drop);
+        }
         // Removing stale locks opens the repository, and a killed restic leaves one behind.
         match self.run::<&str>("unlock", []).await {
             Err(error) if is_missing(&error) => self.run::<&str>("init", []).await.map(drop),
@@ -176,6 +211,10 @@ impl Restic {
             Some(BackupView {
                 id: snapshot.backup()?.to_owned(),
                 source: snapshot.hostname.clone(),
+                origin: snapshot.origin().to_owned(),
+                is_current: false,
+                is_unknown: false,
+                cluster: snapshot.tag(CLUSTER_TAG).unwrap_or_default().to_owned(),
                 time: snapshot.time.into(),
                 snapshot: snapshot.id.clone(),
                 repository: self.0.url(),
@@ -186,6 +225,7 @@ impl Restic {
     }
 
     /// Backs up `paths`, which are relative to `dir`. Files that are unchanged since `parent` are not read.
+    /// Returns the size of all files in bytes.
     pub(crate) async fn back_up_paths(
         &self,
         dir: &Path,
@@ -193,27 +233,16 @@ impl Restic {
         source: &str,
         tags: &[String],
         parent: Option<&Snapshot>,
-    ) -> Result<()> {
-        let mut command = self.command("backup");
-        command.current_dir(dir).args(["--quiet", "--host", source]);
-        command.args(tags.iter().map(|tag| format!("--tag={tag}")));
+    ) -> Result<u64> {
+        let mut command = self.backup_command(source, tags);
         command.arg(parent.map_or("--force".to_owned(), |parent| format!("--parent={}", parent.id)));
-        self.check("backup", command.arg("--").args(paths).output().await?).map(drop)
+        self.finish_backup(command.current_dir(dir).arg("--").args(paths).spawn()?).await
     }
 
     /// Starts a backup of standard input as the file `name`. The snapshot is saved when the input is closed.
     pub(crate) fn back_up_stdin(&self, name: &str, source: &str, id: &str) -> Result<Child> {
-        let mut command = self.command("backup");
-        command.args([
-            "--quiet",
-            "--stdin",
-            "--stdin-filename",
-            name,
-            "--host",
-            source,
-            "--tag",
-            &backup_tag(id),
-        ]);
+        let mut command = self.backup_command(source, &[backup_tag(id)]);
+        command.args(["--stdin", "--stdin-filename", name]);
         Ok(command.stdin(Stdio::piped()).spawn()?)
     }
 
@@ -229,35 +258,70 @@ impl Restic {
             None => Ok(()),
         };
         // A write fails only if restic has exited, and its own error says why.
-        self.check("backup", child.wait_with_output().await?)?;
+        self.finish_backup(child).await?;
         Ok(written?)
     }
 
     /// Restores a snapshot's top-level directory `name` below `dir`, and verifies the files.
+    ///
+    /// Restores take no lock, so that neither a stale one nor a read-only destination is in their way. If
+    /// another process deletes the snapshot meanwhile, they fail before they have replaced anything.
     pub(crate) async fn restore(&self, snapshot: &Snapshot, name: &str, dir: &Path) -> Result<()> {
+        // The flag was added in version 0.15.
+        let has_sparse =
+            String::from_utf8_lossy(&self.run("restore", ["--help"]).await?).contains("--sparse");
         let mut command = self.command("restore");
-        command
-            .args([&snapshot.id, "--quiet", "--verify", &format!("--include=/{name}"), "--target"])
-            .arg(dir);
+        command.args([&snapshot.id, "--quiet", "--no-lock", "--verify", &format!("--include=/{name}")]);
+        command.args(has_sparse.then_some("--sparse")).arg("--target").arg(dir);
         self.check("restore", command.output().await?).map(drop)
     }
 
-    /// Deletes the snapshots for which `is_unwanted` returns true.
-    pub(crate) async fn forget(&self, is_unwanted: impl Fn(&Snapshot) -> bool) -> Result<()> {
-        let ids: Vec<String> =
-            self.snapshots().await?.into_iter().filter(is_unwanted).map(|it| it.id).collect();
-        if ids.is_empty() { Ok(()) } else { self.run("forget", ids).await.map(drop) }
+    /// Writes the file `name` of a snapshot to `file`. restic verifies each block that it reads.
+    pub(crate) async fn dump(&self, snapshot: &Snapshot, name: &str, file: std::fs::File) -> Result<()> {
+        let child = self.command("dump").args(["--no-lock", &snapshot.id, name]).stdout(file).spawn()?;
+        self.check("dump", child.wait_with_output().await?).map(drop)
     }
 
-    /// Deletes the snapshots of each source that `retention` does not keep, and frees their space.
+    /// Returns the snapshots of the repository's own origin, oldest first.
+    pub(crate) async fn own_snapshots(&self) -> Result<Vec<Snapshot>> {
+        let mut snapshots = self.snapshots().await?;
+        snapshots.retain(|snapshot| snapshot.origin() == self.0.origin);
+        Ok(snapshots)
+    }
+
+    /// Deletes the snapshots of the repository's own origin for which `is_unwanted` returns true. With
+    /// `prunes`, also frees their space.
+    pub(crate) async fn forget(&self, prunes: bool, is_unwanted: impl Fn(&Snapshot) -> bool) -> Result<()> {
+        let mut args =
+            Vec::from_iter(self.own_snapshots().await?.into_iter().filter(is_unwanted).map(|it| it.id));
+        if args.is_empty() {
+            return Ok(());
+        }
+        args.extend(prunes.then(|| "--prune".to_owned()));
+        self.run("forget", args).await.map(drop)
+    }
+
+    /// Checks the repository's structure, and reads part `part` of `parts` of its data.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repository is damaged or locked.
+    pub async fn check_data(&self, part: u32, parts: u32) -> Result<()> {
+        let args = ["--quiet".to_owned(), format!("--read-data-subset={part}/{parts}")];
+        let no_lock = self.0.read_only.then(|| "--no-lock".to_owned());
+        self.run("check", Vec::from_iter(args.into_iter().chain(no_lock))).await.map(drop)
+    }
+
+    /// Deletes the snapshots of each of `sources` that `retention` does not keep, and frees their space.
     ///
     /// # Errors
     ///
     /// Fails if restic does, for example because another process has locked the repository.
-    pub async fn prune(&self, retention: &Retention) -> Result<()> {
+    pub async fn prune(&self, sources: &[&str], retention: &Retention) -> Result<()> {
         let kept = retention.0.iter().map(|(period, count)| format!("--keep-{period}={count}"));
         // By default restic also groups by path, which differs between nodes, and never expires a group.
         let args = ["--quiet", "--prune", "--group-by=host"].map(str::to_owned).into_iter().chain(kept);
+        let args = args.chain(sources.iter().map(|source| format!("--host={source}")));
         self.run("forget", args.collect::<Vec<_>>()).await.map(drop)
     }
 }
@@ -273,4 +337,38 @@ fn is_missing(error: &ResticError) -> bool {
     let ResticError::Failed { message, .. } = error else { return false };
     message.contains("unable to open config file")
         && (message.contains("does not exist") || message.contains("no such file or directory"))
+}
+
+/// Returns the cause of a failure in one line, without the retries and the Go stack trace around it.
+fn cause(output: &str) -> Option<String> {
+    let all = Vec::from_iter(output.lines());
+    // A frame is a function's name, followed by a line with a tab and its file.
+    let is_frame =
+        |index: usize| all[index..].iter().take(2).any(|line| line.starts_with('\t') && line.contains(':'));
+    let lines = (0..all.len()).filter(|index| !is_frame(*index)).map(|index| all[index].trim());
+    let (retries, mut lines): (Vec<_>, Vec<_>) =
+        lines.filter(|line| !line.is_empty()).partition(|line| line.contains("retrying after"));
+    lines.dedup();
+    if lines.len() > 3 {
+        lines.drain(2..lines.len() - 1);
+    }
+    if lines.is_empty() { retries.last().map(|line| (*line).to_owned()) } else { Some(lines.join("; ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cause_is_found_among_retries_and_stack_frames() {
+        let retry = "Save(<lock/1d>) returned error, retrying after 1s: read-only file system";
+        let frames = "main.lockRepo\n\trestic/lock.go:23\n".repeat(30);
+        let output =
+            format!("{retry}\nwrite /locks/1d: no space left on device\n{frames}unable to create lock\n");
+        assert_eq!(
+            cause(&output).unwrap(),
+            "write /locks/1d: no space left on device; unable to create lock"
+        );
+        assert_eq!((cause(retry).as_deref(), cause("\n")), (Some(retry), None));
+    }
 }

@@ -1,5 +1,6 @@
-//! The members and plans of stateful services.
+//! The members, plans and backups of stateful services.
 
+pub mod backup;
 pub mod member;
 pub mod plan_spec;
 pub(crate) mod plan_status;

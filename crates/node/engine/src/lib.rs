@@ -101,5 +101,5 @@ pub use stats::{InterfaceStats, Stats};
 pub use view::*;
 pub use volumes::{
     BackupRoot, Contents, DiscoveredVolume, Export, GatherOutcome, Replacement, Snapshot, Staging,
-    StandbyTransfer, TransferError, TransferProgress, VolumeDriver, VolumeGcInfo, Volumes,
+    StandbyTransfer, TransferError, TransferProgress, VolumeCopy, VolumeDriver, VolumeGcInfo, Volumes,
 };

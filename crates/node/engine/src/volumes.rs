@@ -24,7 +24,7 @@ pub use driver::{DiscoveredVolume, VolumeDriver};
 pub(crate) use gantry_model::task_volume::ANONYMOUS_LABEL;
 pub use gc::{Contents, VolumeGcInfo};
 pub use moves::{Export, Staging};
-pub use replace::{BackupRoot, Replacement};
+pub use replace::{BackupRoot, Replacement, VolumeCopy};
 pub use shared::GatherOutcome;
 pub use standby::StandbyTransfer;
 pub use transfer::{TransferError, TransferProgress};
@@ -71,6 +71,8 @@ struct Inner {
     mounted: Mutex<BTreeSet<(String, String)>>,
     /// Volume names from each plugin's most recent listing.
     listed: Mutex<BTreeMap<String, BTreeSet<String>>>,
+    /// New data that waits for its volume's container to stop, by volume, with the ID of its restore.
+    staged: Mutex<HashMap<String, (String, Replacement)>>,
     locks: Locks,
     /// Whether the engine has finished recovering its containers.
     is_open: AtomicBool,
@@ -89,6 +91,7 @@ impl Volumes {
             context,
             drivers: RwLock::new(BTreeMap::from([(LOCAL.to_owned(), local)])),
             known: Mutex::new(known),
+            staged: Mutex::default(),
             users: Mutex::default(),
             mounted: Mutex::default(),
             listed: Mutex::default(),

@@ -114,7 +114,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /services/{id}/logs", On(Logs, ResourceParam::Service)),
     ("DELETE /services/{id}", On(Delete, ResourceParam::Service)),
     ("POST /gantry/services/{id}/promote /gantry/services/{id}/abort", On(Update, ResourceParam::Service)),
-    ("GET /gantry/plans /gantry/images", Any(Read, Kind::Service)),
+    ("GET /gantry/plans /gantry/backups /gantry/images", Any(Read, Kind::Service)),
     (
         "GET /gantry/services/{id}/members /gantry/services/{id}/plans /gantry/services/{id}/backups",
         On(Read, ResourceParam::Service),
@@ -122,6 +122,8 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/services/{id}/pull", On(Operate, ResourceParam::Service)),
     ("POST /gantry/services/{id}/plans/{name}/{command}", On(Operate, ResourceParam::Service)),
     ("POST /gantry/services/{id}/members/{member}/replace", On(Update, ResourceParam::Service)),
+    ("POST /gantry/services/{id}/backups/confirm", On(Update, ResourceParam::Service)),
+    ("POST /gantry/services/{id}/backups/verify", On(Operate, ResourceParam::Service)),
     // The backups may be those of a removed service that had the same name.
     ("POST /gantry/services/{id}/restore", Everything),
     ("POST /gantry/backups/init", Everything),

@@ -1,7 +1,7 @@
 //! Endpoints for the members, plans and backups of services.
 
 use crate::content::{Empty, Json};
-use gantry_model::backup::BackupView;
+use gantry_model::backup::{BackupCoverage, BackupView};
 use gantry_model::member::MemberView;
 use gantry_model::plan::PlanView;
 use gantry_resources::backup_config::BackupConfig;
@@ -46,17 +46,51 @@ endpoints! {
     ListBackups: GET "/gantry/services/{id}/backups" {
         /// The name or ID of the service.
         id: String,
+        /// The service whose backups to use, or the path of a repository. Defaults to the service itself.
+        from: Option<String>,
+        /// The name of the destination. Defaults to the one that the cluster backs up to.
+        destination: Option<String>,
     } -> 200 Json<Vec<BackupView>>;
 
-    /// Starts the plan `restore`, which replaces a service's data with a backup.
+    /// Lists the services that have data, with the state of their backups.
+    ListBackupCoverage: GET "/gantry/backups" {} -> 200 Json<Vec<BackupCoverage>>;
+
+    /// Confirms a service's current data. Paused backups continue with a new origin, and a backup that has
+    /// shrunk counts as a normal one.
+    ConfirmBackups: POST "/gantry/services/{id}/backups/confirm" {
+        /// The name or ID of the service.
+        id: String,
+    } -> 204 Empty;
+
+    /// Starts the plan `restore`, which replaces a service's data with a backup. Returns a part of that
+    /// backup.
     RestoreBackup: POST "/gantry/services/{id}/restore" {
         /// The name or ID of the service.
         id: String,
         /// The ID of the backup. Defaults to the latest backup that has all replicas.
         backup: Option<String>,
-    } -> 204 Empty;
+        /// The backup's origin. Defaults to the current origin, or else to the only one.
+        origin: Option<String>,
+        /// The service whose backups to use, or the path of a repository. Defaults to the service itself.
+        from: Option<String>,
+        /// The name of the destination. Defaults to the one that the cluster backs up to.
+        destination: Option<String>,
+        /// Whether to only choose the backup.
+        dry_run: bool,
+    } -> 200 Json<BackupView>;
 
-    /// Opens the repository of the cluster state at a backup destination, and creates it if necessary. Does
-    /// not store the configuration.
+    /// Starts the plan `backup-verify`, which restores a backup into a temporary copy of its service. Returns
+    /// a part of that backup.
+    VerifyBackup: POST "/gantry/services/{id}/backups/verify" {
+        /// The name or ID of the service.
+        id: String,
+        /// The ID of the backup. Defaults to the latest backup that has all replicas.
+        backup: Option<String>,
+        /// The backup's origin. Defaults to the current origin, or else to the only one.
+        origin: Option<String>,
+    } -> 200 Json<BackupView>;
+
+    /// Opens the repository of the cluster state at a backup destination, and creates it unless the
+    /// destination is read-only. Does not store the configuration.
     InitBackups: POST "/gantry/backups/init" {} body(BackupConfig) -> 204 Empty;
 }

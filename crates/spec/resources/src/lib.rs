@@ -25,6 +25,7 @@
 
 pub mod application;
 pub mod backup_config;
+pub mod backup_history;
 pub mod catalog;
 pub mod certificate;
 mod cluster_volume;

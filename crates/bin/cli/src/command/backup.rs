@@ -5,19 +5,38 @@ use super::{plan, prompt};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List};
+use crate::units;
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
-use gantry_endpoints::plans::{InitBackups, ListBackups, RestoreBackup};
+use gantry_endpoints::plans::{
+    ConfirmBackups, InitBackups, ListBackupCoverage, ListBackups, RestoreBackup, VerifyBackup,
+};
 use gantry_endpoints::resources::PutResource;
-use gantry_model::backup::BackupView;
+use gantry_model::backup::{BackupCoverage, BackupHealth, BackupView};
 use gantry_model::digest::Digest;
+use gantry_model::time::Time;
 use gantry_resources::backup_config::{BackupConfig, NAME, VARIABLES};
 use gantry_resources::{RawResource, Resource};
+use jiff::Timestamp;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Subcommands of `gantry backup`.
 #[derive(Debug, Subcommand)]
 pub enum Backup {
+    /// Read all backups of a service to find damage
+    Check {
+        /// Exit immediately instead of waiting for the check
+        #[arg(short, long)]
+        detach: bool,
+        /// Service name or ID
+        service: String,
+    },
+    /// Accept a service's current data, after its backups have paused or shrunk
+    Confirm {
+        /// Service name or ID
+        service: String,
+    },
     /// Back up a service now
     Create {
         /// Exit immediately instead of waiting for the backup
@@ -28,13 +47,15 @@ pub enum Backup {
     },
     /// Set where the cluster stores backups
     Init(Init),
-    /// List the backups of a service
+    /// List the backups of a service, or the latest backup of each service that has data
     #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
         listing: Listing,
+        #[command(flatten)]
+        source: Source,
         /// Service name or ID
-        service: String,
+        service: Option<String>,
     },
     /// Replace the data of a service with a backup
     Restore {
@@ -44,11 +65,40 @@ pub enum Backup {
         /// Do not prompt for confirmation
         #[arg(short, long)]
         force: bool,
+        /// Origin of the backup [default: the current origin, or else the only one]
+        #[arg(long, value_name = "ID")]
+        origin: Option<String>,
+        #[command(flatten)]
+        source: Source,
         /// Service name or ID
         service: String,
         /// Backup ID [default: the latest backup]
         backup: Option<String>,
     },
+    /// Restore a backup into a temporary copy of a service, and check that the copy works
+    Verify {
+        /// Exit immediately instead of waiting for the result
+        #[arg(short, long)]
+        detach: bool,
+        /// Origin of the backup [default: the current origin, or else the only one]
+        #[arg(long, value_name = "ID")]
+        origin: Option<String>,
+        /// Service name or ID
+        service: String,
+        /// Backup ID [default: the latest backup]
+        backup: Option<String>,
+    },
+}
+
+/// Flags that select another repository than the service's own.
+#[derive(Debug, Args)]
+pub struct Source {
+    /// Use the backups of another service, or the repository at a path such as applications/shop/shop_db
+    #[arg(long, value_name = "SERVICE", requires = "service")]
+    from: Option<String>,
+    /// Use a destination that was added with `backup init --name`
+    #[arg(long, value_name = "NAME", requires = "service")]
+    destination: Option<String>,
 }
 
 /// Arguments of `gantry backup init`.
@@ -57,11 +107,18 @@ pub struct Init {
     /// File with the backup password. If the file does not exist, a new password is written to it
     #[arg(long, value_name = "FILE")]
     password_file: PathBuf,
+    /// Only restore from the destination, and never write to it
+    #[arg(long)]
+    read_only: bool,
+    /// Add a read-only destination with this name, beside the one that the cluster backs up to
+    #[arg(long, requires = "read_only")]
+    name: Option<String>,
     /// When to back up the cluster state, in job schedule syntax [default: 0 3 * * *]
     #[arg(long, value_name = "TIMES")]
     schedule: Option<String>,
     /// A directory that all nodes share, or s3:https://HOST/BUCKET/PREFIX. For S3, set AWS_ACCESS_KEY_ID and
-    /// AWS_SECRET_ACCESS_KEY
+    /// AWS_SECRET_ACCESS_KEY. The same variables with the prefix PRUNE_ set credentials that only managers
+    /// get, to delete backups
     destination: String,
 }
 
@@ -70,22 +127,81 @@ impl Backup {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             Self::Init(arguments) => init(arguments, context).await,
-            Self::Create { detach, service } => plan::start(&service, "backup", detach, context).await,
-            Self::Ls { listing, service } => {
-                list(context.client.call(ListBackups { id: service }).await?).print(&listing.shape())
-            }
-            Self::Restore { detach, force, service, backup } => {
-                let which =
-                    backup.as_ref().map_or("its latest backup".to_owned(), |id| format!("backup {id}"));
-                let question = format!("This replaces the data of service {service} with {which}. Continue?");
-                if !force && !prompt::confirmed(&question)? {
-                    return Err(Error::invalid(format!("service {service} was not restored")));
+            Self::Create { detach, service } => {
+                plan::start(&service, "backup", detach, context).await?;
+                let all =
+                    if detach { Vec::new() } else { context.client.call(ListBackupCoverage {}).await? };
+                if all.iter().any(|it| it.service == service && it.status == BackupHealth::Shrunk) {
+                    eprintln!("WARNING: the backup is much smaller than earlier ones. See `gantry alert ls`");
                 }
-                context.client.call(RestoreBackup { id: service.clone(), backup }).await?;
+                Ok(())
+            }
+            Self::Check { detach, service } => plan::start(&service, "backup-check", detach, context).await,
+            Self::Verify { detach, origin, service, backup } => {
+                let chosen =
+                    context.client.call(VerifyBackup { id: service.clone(), backup, origin }).await?;
+                table::line(&format!("Verifying {}", describe(&chosen)));
+                plan::follow(&service, "backup-verify", detach, context).await
+            }
+            Self::Confirm { service } => {
+                context.client.call(ConfirmBackups { id: service.clone() }).await?;
+                table::line(&service);
+                Ok(())
+            }
+            Self::Ls { listing, service: None, .. } => {
+                coverage(context.client.call(ListBackupCoverage {}).await?).print(&listing.shape())
+            }
+            Self::Ls { listing, source: Source { from, destination }, service: Some(id) } => {
+                match context.client.call(ListBackups { id, from, destination }).await {
+                    Err(error) if error.is_not_found() => Err(Error::Stream(format!(
+                        "{}. The backups of a removed service are kept, and are listed when it is deployed again",
+                        error.sentence()
+                    ))),
+                    backups => list(backups?).print(&listing.shape()),
+                }
+            }
+            Self::Restore {
+                detach,
+                force,
+                origin,
+                source: Source { from, destination },
+                service,
+                backup,
+            } => {
+                let request = |backup, origin, dry_run| {
+                    let (id, from, destination) = (service.clone(), from.clone(), destination.clone());
+                    context.client.call(RestoreBackup { id, backup, origin, from, destination, dry_run })
+                };
+                let mut chosen = request(backup, origin, !force).await?;
+                if !force {
+                    let question = format!(
+                        "This replaces the data of service {service} with {}. Continue?",
+                        describe(&chosen)
+                    );
+                    if !prompt::confirmed(&question)? {
+                        return Err(Error::invalid(format!(
+                            "service {service} was not restored. To skip the question, use --force"
+                        )));
+                    }
+                    chosen = request(Some(chosen.id), Some(chosen.origin), false).await?;
+                }
+                table::line(&format!("Restoring {}", describe(&chosen)));
                 plan::follow(&service, "restore", detach, context).await
             }
         }
     }
+}
+
+fn describe(backup: &BackupView) -> String {
+    let origin = match backup.is_current {
+        true => String::new(),
+        false => format!(", from origin {} in cluster {}", backup.origin, backup.cluster),
+    };
+    format!("backup {}, taken {}{origin}", backup.id, ago(Some(backup.time)).to_lowercase())
+}
+
+fn ago(time: Option<Time>) -> String {
+    time.map_or("none".to_owned(), |time| units::ago(Timestamp::now(), Some(time.timestamp())))
 }
 
 /// Returns a random password of 64 hexadecimal digits.
@@ -111,29 +227,35 @@ fn write_password(path: &Path) -> Result<()> {
     written.map_err(Error::io(format!("write {}", path.display())))
 }
 
-async fn init(Init { password_file, schedule, destination }: Init, context: &Context) -> Result<()> {
+async fn init(
+    Init { password_file, read_only, name, schedule, destination }: Init,
+    context: &Context,
+) -> Result<()> {
     // The password is saved first, so that no repository ever exists without it.
-    if !password_file.exists() {
+    if !password_file.exists() && !read_only {
         write_password(&password_file)?;
         eprintln!(
             "Wrote a new password to {}. Keep a copy outside the cluster: without it, no backup can be restored.",
             password_file.display()
         );
     }
-    let variables = VARIABLES.into_iter().filter(|_| destination.starts_with("s3:"));
+    let variables = |prefix: &str| -> BTreeMap<String, String> {
+        let keys = VARIABLES.into_iter().filter(|_| destination.starts_with("s3:"));
+        keys.filter_map(|key| Some((key.to_owned(), std::env::var(format!("{prefix}{key}")).ok()?))).collect()
+    };
+    let name = name.unwrap_or_else(|| NAME.to_owned());
     let config = BackupConfig {
         password: read_password(&password_file)?,
-        environment: variables.filter_map(|key| Some((key.to_owned(), std::env::var(key).ok()?))).collect(),
+        environment: variables(""),
+        prune_environment: if read_only { BTreeMap::new() } else { variables("PRUNE_") },
+        read_only,
         schedule: schedule.unwrap_or_default(),
         root: destination,
     };
     ensure_cluster(context).await?;
-    let body = RawResource::new(BackupConfig::KIND, NAME, &config);
+    let body = RawResource::new(BackupConfig::KIND, &name, &config);
     context.client.call(InitBackups { body: config.clone() }).await?;
-    context
-        .client
-        .call(PutResource { kind: BackupConfig::KIND.into(), name: NAME.into(), dry_run: false, body })
-        .await?;
+    context.client.call(PutResource { kind: BackupConfig::KIND.into(), name, dry_run: false, body }).await?;
     table::line(&config.root);
     Ok(())
 }
@@ -144,18 +266,48 @@ fn list(backups: Vec<BackupView>) -> List {
         ("SOURCE", "Source"),
         ("STATUS", "Status"),
         ("TIME", "Time"),
+        ("ORIGIN", "Origin"),
+        ("CLUSTER", "Cluster"),
         ("SNAPSHOT", "Snapshot"),
         ("REPOSITORY", "Repository"),
     ];
     let mut list = List::new(&columns, "ID");
     for backup in backups {
+        let status = if backup.complete { "complete" } else { "incomplete" };
         list.push([
             ("ID", backup.id),
             ("Source", backup.source),
-            ("Status", if backup.complete { "complete" } else { "incomplete" }.to_owned()),
+            ("Status", if backup.is_unknown { "unknown" } else { status }.to_owned()),
             ("Time", format!("{:.0}", backup.time.timestamp())),
+            ("Origin", backup.origin + if backup.is_current { " *" } else { "" }),
+            ("Cluster", units::short_id(&backup.cluster)),
             ("Snapshot", backup.snapshot.chars().take(8).collect()),
             ("Repository", backup.repository),
+        ]);
+    }
+    list
+}
+
+fn coverage(services: Vec<BackupCoverage>) -> List {
+    let columns = [
+        ("SERVICE", "Service"),
+        ("STATUS", "Status"),
+        ("LAST BACKUP", "LastBackup"),
+        ("SIZE", "Size"),
+        ("LAST CHECK", "LastCheck"),
+        ("LAST VERIFIED", "LastVerified"),
+        ("OMITTED", "Omitted"),
+    ];
+    let mut list = List::new(&columns, "Service");
+    for row in services {
+        list.push([
+            ("Service", row.service),
+            ("Status", row.status.to_string()),
+            ("LastBackup", ago(row.backed_up_at)),
+            ("Size", row.backed_up_at.map(|_| units::size(row.bytes.cast_signed())).unwrap_or_default()),
+            ("LastCheck", ago(row.checked_at)),
+            ("LastVerified", ago(row.verified_at)),
+            ("Omitted", row.omitted.join(", ")),
         ]);
     }
     list

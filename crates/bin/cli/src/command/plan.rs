@@ -130,7 +130,8 @@ pub async fn follow(service: &str, name: &str, detach: bool, context: &Context) 
                 answered = Instant::now();
                 let line = match plan.state {
                     PlanState::Complete => break,
-                    PlanState::Running if plan.message.is_empty() => step,
+                    // The message is then about the step that has failed.
+                    PlanState::Running if plan.message.is_empty() || plan.has_failed_step() => step,
                     PlanState::Running => format!("{step}: {}", plan.message),
                     PlanState::Paused => format!("{step}: paused"),
                     PlanState::Failed | PlanState::Canceled | PlanState::Idle => {

@@ -18,6 +18,7 @@ use gantry_model::service::{PortConfig, PublishMode, Service, TaskSpec};
 use gantry_model::shared::Shared;
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
+use gantry_resources::backup_history::BackupHistory;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::volume_standby::VolumeStandby;
@@ -195,8 +196,8 @@ impl<'p> Draft<'p> {
         self.put(Object::Service(Box::new(service)));
     }
 
-    /// Creates or updates a volume, volume move, standby or cluster volume resource.
-    pub fn put_volume(&mut self, record: RawResource) {
+    /// Creates or updates a resource of a kind that [`Self::finish`] compares.
+    pub fn put_resource(&mut self, record: RawResource) {
         self.put(record.into());
     }
 
@@ -244,7 +245,9 @@ impl<'p> Draft<'p> {
         changed(&self.base.services, &self.state.services, &mut changes, Object::Service);
         changed(&self.base.jobs, &self.state.jobs, &mut changes, Object::Job);
         changed(&self.base.runs, &self.state.runs, &mut changes, Object::Run);
-        for kind in [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND, ClusterVolume::KIND] {
+        for kind in
+            [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND, ClusterVolume::KIND, BackupHistory::KIND]
+        {
             for Changed { before, now } in self.state.resources.changes(&self.base.resources, kind) {
                 let put = if before.is_some() { Change::replace } else { Change::create };
                 changes.extend(match now {

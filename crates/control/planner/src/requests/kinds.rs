@@ -18,6 +18,7 @@ use gantry_model::ingress_config::IngressConfig;
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
 use gantry_resources::backup_config::BackupConfig;
+use gantry_resources::backup_history::BackupHistory;
 use gantry_resources::catalog::Catalog;
 use gantry_resources::certificate::Certificate;
 use gantry_resources::git_repository::GitRepository;
@@ -40,6 +41,7 @@ use serde_json::Value;
 pub static KINDS: &[Kind] = &[
     Kind::new::<Application>(),
     Kind::new::<BackupConfig>(),
+    Kind::new::<BackupHistory>(),
     Kind::new::<Catalog>(),
     Kind::new::<Certificate>(),
     Kind::new::<ClusterVolume>(),
@@ -99,10 +101,15 @@ impl Admission for BackupConfig {
         schedule.map(|_| Vec::new()).or_else(|error| error::spec(format!("invalid backup schedule: {error}")))
     }
 
-    fn users(state: &State, _: &str) -> Vec<String> {
+    fn users(state: &State, name: &str) -> Vec<String> {
         let services = state.persistent_services().filter(|it| it.spec.enables(gantry_model::backup::LABEL));
+        let services = services.filter(|_| name == gantry_resources::backup_config::NAME);
         services.map(|service| service.spec.name.clone()).collect()
     }
+}
+
+impl Admission for BackupHistory {
+    const IS_MANAGED: bool = true;
 }
 
 impl Admission for Catalog {}

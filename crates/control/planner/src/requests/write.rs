@@ -4,7 +4,7 @@
 use crate::change::Change;
 use crate::error::ValidationError;
 use crate::object::ObjectRef;
-use crate::plan_spec::RESTORE;
+use crate::plan_status::is_restoring;
 use crate::state::State;
 use crate::{edit, validate};
 use gantry_model::id::ServiceId;
@@ -53,9 +53,9 @@ pub fn service(
 ///
 /// # Errors
 ///
-/// Fails while a restore keeps replicas stopped, because some of them may be restored and others not.
+/// Fails during a restore, because some replicas may be restored and others not.
 pub fn removal(service: &Service) -> Result<Change, ValidationError> {
-    if service.plan(RESTORE).is_some_and(|plan| plan.is_unfinished() && !plan.held.is_empty()) {
+    if is_restoring(service) {
         return Err(ValidationError::Precondition(format!(
             "cannot remove service {0} while it is being restored, because only some of its volumes may \
              have the restored data. Finish the restore, or run `gantry plan cancel {0} restore`",

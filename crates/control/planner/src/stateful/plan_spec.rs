@@ -19,6 +19,10 @@ use std::time::Duration;
 
 /// The plan that `gantry.backup` defines.
 pub const BACKUP: &str = "backup";
+/// The plan that checks the repository of a service's backups.
+pub const CHECK: &str = "backup-check";
+/// The plan that tries a backup out in a copy of its service.
+pub const VERIFY: &str = "backup-verify";
 /// The plan that restores a backup.
 pub const RESTORE: &str = "restore";
 /// The plan that replaces a member.
@@ -32,6 +36,8 @@ pub const SCALE: &str = "scale";
 
 /// How long one step may run on a node, unless the service sets a timeout.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_hours(1);
+/// When repositories are checked, unless the service has its own schedule.
+const DEFAULT_CHECK_SCHEDULE: &str = "0 5 * * *";
 /// The delay before a failed backup of the cluster state is retried.
 const STATE_BACKUP_RETRY: Duration = Duration::from_mins(5);
 /// Limits on user-defined plans, whose steps are stored once for each replica.
@@ -88,6 +94,7 @@ pub fn timetable(schedule: &str) -> Result<Timetable, ScheduleError> {
 /// Returns when the next backup of the cluster state is due. A new destination gets one at once.
 pub fn next_state_backup(config: &BackupConfig, status: &BackupStatus) -> Option<Timestamp> {
     match status.attempted_at.filter(|_| status.root == config.root) {
+        _ if config.read_only => None,
         None => Some(Timestamp::UNIX_EPOCH),
         Some(last) if !status.error.is_empty() => Some(last.after(STATE_BACKUP_RETRY).timestamp()),
         Some(last) => timetable(config.schedule()).ok()?.next(last.timestamp()),
@@ -166,17 +173,40 @@ pub enum Work {
     Phases(Vec<PhaseSpec>),
     /// A backup.
     Backup(BackupSpec),
+    /// A check of the backups' repository.
+    Check,
+    /// A verification of the latest backup.
+    Verify,
 }
 
 /// The settings from `gantry.backup.*`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupSpec {
     /// The shell command that prints a dump. `None` backs up the volumes.
     pub command: Option<String>,
     /// The shell command that reads a dump.
     pub restore_command: Option<String>,
+    /// The shell command that must succeed in a copy that has a backup's data.
+    pub verify_command: Option<String>,
     /// Which backups to keep.
     pub retention: Retention,
+    /// How long the upload from a stopped replica may take.
+    pub max_downtime: Duration,
+    /// By how many percent a backup may be smaller than the one before it.
+    pub max_shrink: u8,
+}
+
+impl Default for BackupSpec {
+    fn default() -> Self {
+        Self {
+            command: None,
+            restore_command: None,
+            verify_command: None,
+            retention: Retention::default(),
+            max_downtime: Duration::from_mins(5),
+            max_shrink: 75,
+        }
+    }
 }
 
 /// Steps that run for each selected replica in turn.
@@ -263,10 +293,10 @@ impl PlanSpecs {
     ///
     /// Fails if a label is unknown or has an invalid value. Does not check the schedules.
     pub fn from_spec(spec: &ServiceSpec) -> Result<Option<Self>, InvalidLabel> {
-        let mut plans = BTreeMap::from_iter(backup_plan(spec)?.map(|plan| (BACKUP.to_owned(), plan)));
+        let mut plans = backup_plans(spec)?;
         for (key, value) in all_labels(spec) {
             let Some(name) = key.strip_prefix(LABEL_PREFIX) else { continue };
-            if [BACKUP, RESTORE, REPLACE, DEPLOY, UPDATE, SCALE].contains(&name) {
+            if [BACKUP, CHECK, VERIFY, RESTORE, REPLACE, DEPLOY, UPDATE, SCALE].contains(&name) {
                 return Err(InvalidLabel::new(key, format!("{name} is a built-in plan. Use another name")));
             }
             if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
@@ -285,7 +315,7 @@ impl PlanSpecs {
     pub fn images(&self) -> impl Iterator<Item = &String> {
         let phases = self.0.values().flat_map(|plan| match &plan.work {
             Work::Phases(phases) => phases.as_slice(),
-            Work::Backup(_) => &[],
+            Work::Backup(_) | Work::Check | Work::Verify => &[],
         });
         phases.flat_map(|phase| &phase.steps).filter_map(|step| match step {
             StepSpec::Job(job) if !job.image.is_empty() => Some(&job.image),
@@ -297,18 +327,28 @@ impl PlanSpecs {
     pub fn backup(&self) -> Option<&BackupSpec> {
         match &self.0.get(BACKUP)?.work {
             Work::Backup(backup) => Some(backup),
-            Work::Phases(_) => None,
+            Work::Phases(_) | Work::Check | Work::Verify => None,
         }
     }
 }
 
-fn backup_plan(spec: &ServiceSpec) -> Result<Option<PlanSpec>, InvalidLabel> {
-    let Some(settings) = settings(spec, backup::LABEL)? else { return Ok(None) };
+fn backup_plans(spec: &ServiceSpec) -> Result<BTreeMap<String, PlanSpec>, InvalidLabel> {
+    let Some(settings) = settings(spec, backup::LABEL)? else { return Ok(BTreeMap::new()) };
     let (mut backup, mut kept) = (BackupSpec::default(), BTreeMap::new());
-    let (mut schedule, mut limit) = (DEFAULT_SCHEDULE, DEFAULT_TIMEOUT);
+    let (mut schedule, mut check_schedule, mut verify_schedule) =
+        (DEFAULT_SCHEDULE, DEFAULT_CHECK_SCHEDULE, "");
+    let mut limit = DEFAULT_TIMEOUT;
     for (key, name, value) in settings {
         match (name, name.strip_prefix("keep-")) {
             ("schedule", _) => schedule = value,
+            ("check-schedule", _) => check_schedule = value,
+            ("verify-schedule", _) => verify_schedule = value,
+            ("verify-command", _) => backup.verify_command = Some(value.to_owned()),
+            ("max-downtime", _) => backup.max_downtime = timeout(key, value)?,
+            ("max-shrink", _) => {
+                let percent = value.strip_suffix('%').and_then(|it| it.parse().ok()).filter(|it| *it <= 100);
+                backup.max_shrink = percent.ok_or_else(|| InvalidLabel::new(key, "expected 0% to 100%"))?;
+            }
             ("timeout", _) => limit = timeout(key, value)?,
             ("command", _) => backup.command = Some(value.to_owned()),
             ("restore-command", _) => backup.restore_command = Some(value.to_owned()),
@@ -325,7 +365,15 @@ fn backup_plan(spec: &ServiceSpec) -> Result<Option<PlanSpec>, InvalidLabel> {
     if !kept.is_empty() {
         backup.retention = Retention(kept);
     }
-    Ok(Some(PlanSpec { schedule: schedule.to_owned(), timeout: limit, work: Work::Backup(backup) }))
+    let plan = |name: &str, schedule: &str, work| {
+        (name.to_owned(), PlanSpec { schedule: schedule.to_owned(), timeout: limit, work })
+    };
+    Ok([
+        plan(BACKUP, schedule, Work::Backup(backup)),
+        plan(CHECK, check_schedule, Work::Check),
+        plan(VERIFY, verify_schedule, Work::Verify),
+    ]
+    .into())
 }
 
 fn user_plan(key: &str, value: &str) -> Result<PlanSpec, InvalidLabel> {

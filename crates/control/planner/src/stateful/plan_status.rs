@@ -1,6 +1,7 @@
 //! Describes how far the plans of a service have come.
 
 use crate::member;
+use crate::plan_spec::RESTORE;
 use gantry_model::plan::{Action, Plan, PlanState, Step, Target};
 use gantry_model::service::Service;
 
@@ -74,6 +75,12 @@ pub fn rollout(service: &Service) -> Rollout {
         }
         None => Rollout::Done,
     }
+}
+
+/// Returns whether a restore is under way, so that some replicas may have restored data and others not.
+pub fn is_restoring(service: &Service) -> bool {
+    let plan = service.plan(RESTORE).filter(|plan| plan.is_unfinished());
+    plan.is_some_and(|plan| plan.state != PlanState::Failed || !plan.held.is_empty())
 }
 
 /// Returns the plan that keeps a replica stopped or runs an operation, as in `plan backup of service db`.

@@ -237,7 +237,7 @@ pub(crate) fn reconcile(draft: &mut Draft<'_>) {
         if status != *volume.status || finalizers != volume.metadata.finalizers {
             let mut record = volume.raw.with_status(&status);
             record.metadata.finalizers = finalizers;
-            draft.put_volume(record);
+            draft.put_resource(record);
         }
     }
 }

@@ -274,6 +274,31 @@ pub(crate) fn has_data(state: &State, service: &Service, slot: u64) -> bool {
     needs(state, &task).iter().any(|need| record(state, &need.record).is_some_and(|bound| !bound.provisional))
 }
 
+/// Returns an ID for each volume and host path of the replica in `slot`, which changes when other data takes
+/// its place. `None` stands for data that no task has reported yet.
+pub(crate) fn data_ids(
+    state: &State,
+    service: &Service,
+    slot: u64,
+    with_host_paths: bool,
+) -> Vec<Option<String>> {
+    let task = Task { slot, ..first_task(state, &service.spec) };
+    let is_read_only =
+        |need: &Need| task.spec.mounts().iter().any(|it| it.read_only && it.source == need.name);
+    let id = |need: Need| {
+        let bound = record(state, &need.record)?;
+        match need.is_host_path() {
+            true => Some(format!("{}@{}", need.record, bound.node_id)),
+            false => Some(bound.id.clone()).filter(|id| !id.is_empty()),
+        }
+    };
+    needs(state, &task)
+        .into_iter()
+        .filter(|need| !is_read_only(need) && (with_host_paths || !need.is_host_path()))
+        .map(id)
+        .collect()
+}
+
 /// Binds a task's volumes to `node`, whatever data that node has.
 pub(crate) fn rebind(draft: &mut Draft<'_>, task: &Task, node: &NodeId) {
     for need in needs(&draft.state, task) {
@@ -548,7 +573,7 @@ fn put(draft: &mut Draft<'_>, name: &str, volume: &Volume) {
         Some(old) => resource.metadata = old.metadata.clone(),
         None => resource.metadata.id = draft.ids.resource(),
     }
-    draft.put_volume(resource);
+    draft.put_resource(resource);
 }
 
 /// Returns whether a user has rebound one of a task's volumes to another node.

@@ -39,7 +39,7 @@ use crate::error::ValidationError;
 use crate::index::{holds_resources, wanted};
 use crate::object::ObjectRef;
 use crate::orchestrator::evict;
-use crate::plan_status::busy_plan;
+use crate::plan_status::{busy_plan, is_restoring};
 use crate::reservation;
 use crate::resource::Typed;
 use crate::state::State;
@@ -137,6 +137,12 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
             state.hostname(&other.status.target),
             other.metadata.name
         ));
+    }
+    // The data that a restore would return to stays on this node.
+    if let Some(name) =
+        group.services.iter().find(|it| state.service_named(it).is_some_and(|it| is_restoring(it)))
+    {
+        return refuse(format!("service {name} is being restored. Wait for that to finish"));
     }
     let id = format!("{}-{}", item.metadata.id, state.index());
     let names: BTreeSet<&str> = group.records.iter().map(|record| Volume::name_of(record)).collect();
@@ -329,12 +335,12 @@ pub(crate) fn reconcile(draft: &mut Draft<'_>) {
         if item.status.phase.is_active() {
             let Some(next) = next_phase(draft, item) else { continue };
             for resource in transition(&draft.state, item, next) {
-                draft.put_volume(resource);
+                draft.put_resource(resource);
             }
         } else if item.metadata.deleted_at.is_none() && draft.passed(item.metadata.updated_at, RETENTION) {
             let mut expired = item.raw.clone();
             expired.metadata.deleted_at = Some(draft.now);
-            draft.put_volume(expired);
+            draft.put_resource(expired);
         }
     }
 }
@@ -515,7 +521,10 @@ fn transition(state: &State, item: Move<'_>, (phase, message): Next) -> Vec<RawR
             _ => None,
         }
     };
-    old.records.iter().filter_map(record).chain([resource]).collect()
+    let mut written = Vec::from_iter(old.records.iter().filter_map(record));
+    written.extend(crate::backup::follow_move(state, &written));
+    written.push(resource);
+    written
 }
 
 /// Returns a volume record rebound to a new node and data ID.

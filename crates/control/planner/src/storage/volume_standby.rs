@@ -128,7 +128,7 @@ pub(crate) fn reconcile(draft: &mut Draft<'_>) {
             if is_removed {
                 resource.metadata.deleted_at.get_or_insert(draft.now);
             }
-            draft.put_volume(resource);
+            draft.put_resource(resource);
         }
     }
 }

@@ -30,7 +30,6 @@ use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::volume_move::MoveAssignment;
 use gantry_model::volume_standby::StandbyAssignment;
-use gantry_resources::backup_config::{self, BackupConfig};
 use network::data_address;
 use per_node::PerNode;
 use serde::{Deserialize, Serialize};
@@ -338,10 +337,9 @@ impl Assigner {
 /// the task, so only its node sees them.
 fn with_repository(state: &State, task: &Arc<Task>) -> Shared<Task> {
     let with_credentials = || {
-        task.operation.as_ref().filter(|it| it.kind.uses_repository() && !task.status.state.is_terminal())?;
-        let config = state.resources().get::<BackupConfig>(backup_config::NAME)?.spec;
-        let (repository, mut task) =
-            (config.service_repository(&state.service(&task.service_id)?.spec), Task::clone(task));
+        let operation = task.operation.as_ref().filter(|_| !task.status.state.is_terminal());
+        let kind = &operation.filter(|it| it.kind.uses_repository())?.kind;
+        let (repository, mut task) = (crate::backup::repository(state, task, kind)?, Task::clone(task));
         task.operation.as_mut()?.repository = Some(repository);
         Some(task.into())
     };

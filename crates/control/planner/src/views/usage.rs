@@ -23,6 +23,7 @@ use gantry_model::task_volume::{LocalVolume, Replica};
 use gantry_model::time::Time;
 use gantry_resources::Resource as _;
 use gantry_resources::application::LABEL_STACK;
+use gantry_resources::backup_history::BackupHistory;
 use gantry_resources::git_repository::GitRepository;
 use gantry_resources::node_pool::NodePool;
 use gantry_resources::release::Release;
@@ -479,7 +480,8 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
 }
 
 /// The kinds of resources that describe where data and machines are. A restore keeps their current values.
-pub const KEPT_KINDS: [&str; 6] = [
+pub const KEPT_KINDS: [&str; 7] = [
+    BackupHistory::KIND,
     Volume::KIND,
     VolumeMove::KIND,
     VolumeStandby::KIND,

@@ -1,5 +1,6 @@
 //! Tests of stateful services: members, their plans, and backups.
 
+mod backups;
 mod plans;
 
 use crate::volumes::with_volumes;

@@ -147,6 +147,9 @@ pub enum Conflict {
     /// The volume's directory is a mount point or a link to a directory that the engine does not manage.
     #[error("the data of volume {0} is outside Gantry's data directory. Set backup.command to back it up")]
     VolumeElsewhere(String),
+    /// The data that a restore has downloaded is gone.
+    #[error("the download for volume {0} is gone, because the node has restarted or the volume has moved")]
+    NotDownloaded(String),
     /// A volume cannot be mounted while its data is being replaced.
     #[error("the data of volume {0} is being restored. Try again when that has finished")]
     VolumeReplacing(String),

@@ -6,20 +6,29 @@ use super::btrfs::Image;
 use super::identity::ID_FILE;
 use super::local::rename;
 use super::snapshots::dated;
+use super::transfer::{self, Mirror, Pass, TransferError, TransferProgress};
 use super::{LOCAL, Volumes, local, run_to_completion};
-use crate::context::{blocking, random_id};
+use crate::context::{blocking, random_bytes, random_id};
 use crate::dirs::{is_mount_point, names};
 use crate::error::{Conflict, Result, io};
 use crate::record::VolumeRecord;
+use gantry_linux::root::Root;
 use gantry_model::task_volume::SET_ASIDE_INFIX;
 use jiff::Timestamp;
 use rustix::fs::RenameFlags;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 /// The holder of a volume whose data is being replaced, in the set of mounts.
 pub(super) const REPLACING: &str = "replacing";
+
+/// The file beside a volume's data that has the ID of the restore that the data came from. It makes
+/// [`Volumes::revert`] safe to repeat after a crash.
+const RESTORE_FILE: &str = "restore";
+/// The file beside it that says that no data was set aside, because the volume was empty.
+const WAS_EMPTY_FILE: &str = "was-empty";
 
 /// Returns a name for the volume that keeps the old data of `volume`.
 pub(super) fn set_aside_name(volume: &str) -> Result<String> {
@@ -109,34 +118,43 @@ impl Replacement {
         &self.root
     }
 
-    /// Atomically replaces the volume's data. Unless the volume was empty, returns the name of the new volume
-    /// that has the old data and snapshots.
+    /// Syncs the new data, and keeps it for [`Volumes::swap`] until the engine stops.
     ///
     /// # Errors
     ///
-    /// Fails if the new data is not a directory, or if the volume has been removed, is mounted or is being
-    /// moved.
-    pub async fn commit(self) -> Result<Option<String>> {
-        run_to_completion("replacing a volume's data", async move {
-            let (volumes, name) = (self.temp.volumes.clone(), self.record.name.clone());
-            let _alone = volumes.inner.locks.acquire(&name).await;
-            let _exclusive = volumes.begin_replacing(&volumes.record(&name)?)?;
-            let own = volumes.dir(&name);
-            let this = blocking("syncing restored data", move || self.finish().map(|()| self)).await?;
-            let has_snapshots = this.record.is_btrfs() && !Image(&own).snapshots()?.is_empty();
-            if names(&own.join("_data"))?.is_empty() && !has_snapshots {
-                return rename(this.temp.path(), &own, RenameFlags::EXCHANGE).map(|()| None);
-            }
-            // The old data must never be in a temporary directory, so the new data becomes a volume first.
-            let aside = set_aside_name(&name)?;
-            let record = VolumeRecord::bare(aside.clone(), LOCAL.to_owned(), Timestamp::now());
-            let record = VolumeRecord { options: this.record.options.clone(), ..record };
-            volumes.adopt(this.temp.path().to_owned(), record).await?;
-            rename(&volumes.dir(&aside), &own, RenameFlags::EXCHANGE)?;
-            drop(fs::remove_file(volumes.dir(&aside).join(ID_FILE)));
-            Ok(Some(aside))
-        })
-        .await
+    /// Fails if the new data is not a directory, or cannot be synced.
+    pub async fn stage(self, restore: &str) -> Result<()> {
+        let (mark, restore) = (self.temp.path().join(RESTORE_FILE), restore.to_owned());
+        fs::write(&mark, &restore).map_err(io("write", &mark))?;
+        let this = blocking("syncing restored data", move || self.finish().map(|()| self)).await?;
+        let (volumes, name) = (this.temp.volumes.clone(), this.record.name.clone());
+        let earlier = volumes.inner.staged.lock().insert(name, (restore, this));
+        drop(earlier);
+        Ok(())
+    }
+
+    /// Atomically replaces the volume's data. Unless the volume was empty, its old data and snapshots become
+    /// the volume `aside`, whose name is returned. The caller must hold the volume's lock.
+    async fn commit(self, aside: String) -> Result<Option<String>> {
+        let (volumes, name) = (&self.temp.volumes, &self.record.name);
+        let _exclusive = volumes.begin_replacing(&volumes.record(name)?)?;
+        let own = volumes.dir(name);
+        let has_snapshots = self.record.is_btrfs() && !Image(&own).snapshots()?.is_empty();
+        if names(&own.join("_data"))?.is_empty() && !has_snapshots {
+            let mark = self.temp.path().join(WAS_EMPTY_FILE);
+            fs::write(&mark, "").map_err(io("write", &mark))?;
+            return exchange(self.temp.path(), &own).map(|()| None);
+        }
+        // The old data must never be in a temporary directory, so the new data becomes a volume first.
+        self.adopt(&aside).await?;
+        exchange(&volumes.dir(&aside), &own).map(|()| Some(aside))
+    }
+
+    /// Makes the new data a volume of its own.
+    async fn adopt(&self, name: &str) -> Result<()> {
+        let record = VolumeRecord::bare(name.to_owned(), LOCAL.to_owned(), Timestamp::now());
+        let record = VolumeRecord { options: self.record.options.clone(), ..record };
+        self.temp.volumes.adopt(self.temp.path().to_owned(), record).await
     }
 
     /// Gives the temporary directory the layout of a volume, and syncs it.
@@ -148,17 +166,150 @@ impl Replacement {
         }
         rename(&self.data, &self.root.with_file_name("_data"), RenameFlags::empty())?;
         crate::dirs::remove_small(&self.root)?;
-        let id = self.temp.volumes.dir(&self.record.name).join(ID_FILE);
-        if id.exists() {
-            fs::copy(&id, self.temp.path().join(ID_FILE)).map_err(io("copy", &id))?;
-        }
         [self.temp.path().join("_data"), self.temp.path().to_owned()].iter().try_for_each(|dir| {
             fs::File::open(dir).and_then(|it| Ok(rustix::fs::syncfs(it)?)).map_err(io("sync", dir))
         })
     }
 }
 
+/// A copy of a volume that is in use.
+pub struct VolumeCopy {
+    source: Root,
+    mirror: Mirror,
+    new: Replacement,
+}
+
+impl VolumeCopy {
+    /// Copies what has changed since the last pass. Nothing may write during the final one. Blocking.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the copy does not fit, a file cannot be read, or a file changes during the final pass.
+    pub fn pass(&mut self, is_final: bool) -> std::result::Result<(), TransferError> {
+        let (sending, receiving) = UnixStream::pair().map_err(TransferError::Stream)?;
+        let (source, pass) = (&self.source, Pass::new(&self.source, is_final));
+        std::thread::scope(|scope| {
+            // The receiver learns of the sender's errors.
+            scope.spawn(move || drop(transfer::send(source, b"", pass, sending)));
+            self.mirror.receive(receiving, is_final, &TransferProgress::default(), |_| Ok(None))
+        })
+    }
+
+    /// Makes the finished copy the volume that [`Volumes::revert`] returns to for `restore`. Returns its
+    /// name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the copy cannot be synced, or such a volume exists.
+    pub async fn set_aside(self, restore: &str) -> Result<String> {
+        let Self { new, .. } = self;
+        let new = blocking("syncing a copy", move || new.finish().map(|()| new)).await?;
+        let (aside, own) = (aside_name(&new.record.name, restore), new.temp.volumes.dir(&new.record.name));
+        new.adopt(&aside).await?;
+        drop(fs::remove_file(own.join(WAS_EMPTY_FILE)));
+        let mark = own.join(RESTORE_FILE);
+        fs::write(&mark, restore)
+            .and_then(|()| fs::File::open(&mark)?.sync_all())
+            .map_err(io("write", &mark))?;
+        local::sync_dir(&own).map(|()| aside)
+    }
+}
+
+fn aside_name(volume: &str, restore: &str) -> String {
+    format!("{volume}{SET_ASIDE_INFIX}{restore}")
+}
+
+/// Swaps the directory of a volume with another one. The volume keeps its ID.
+fn exchange(other: &Path, own: &Path) -> Result<()> {
+    let (id, copy) = (own.join(ID_FILE), other.join(ID_FILE));
+    if id.exists() {
+        fs::copy(&id, &copy).and_then(|_| fs::File::open(&copy)?.sync_all()).map_err(io("copy", &id))?;
+    }
+    local::sync_dir(other)?;
+    rename(other, own, RenameFlags::EXCHANGE)?;
+    drop(fs::remove_file(copy));
+    Ok(())
+}
+
 impl Volumes {
+    /// Returns a file without a name on the file system of the volumes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be created.
+    pub fn temp_file(&self) -> Result<fs::File> {
+        let dir = self.temp_dir()?;
+        let path = dir.path().join("file");
+        let file = fs::File::create_new(&path).and_then(|file| fs::remove_file(&path).map(|()| file));
+        file.map_err(io("create", &path))
+    }
+
+    /// Atomically gives a volume the data that [`Replacement::stage`] has kept for `restore`. Unless the
+    /// volume was empty, returns the name of the new volume that has the old data and snapshots.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the engine has restarted since, or if the volume has been removed, is mounted or is being
+    /// moved.
+    pub async fn swap(&self, name: &str, restore: &str) -> Result<Option<String>> {
+        let (this, name, restore) = (self.clone(), name.to_owned(), restore.to_owned());
+        run_to_completion("replacing a volume's data", async move {
+            let _alone = this.inner.locks.acquire(&name).await;
+            let staged = this.inner.staged.lock().remove(&name).filter(|(id, _)| *id == restore);
+            let (_, new) = staged.ok_or_else(|| Conflict::NotDownloaded(name.clone()))?;
+            new.commit(aside_name(&name, &restore)).await
+        })
+        .await
+    }
+
+    /// Begins a copy of a local volume.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::begin_replacement`].
+    pub async fn begin_copy(&self, name: &str) -> Result<VolumeCopy> {
+        let new = self.begin_replacement(name, Path::new("_data")).await?;
+        let (root, mut key) = (Root::open(&new.root)?, [0; 16]);
+        root.mkdir("parked", 0o700)?;
+        key.copy_from_slice(&random_bytes()?[..16]);
+        let mirror = Mirror::new(root.subroot("_data")?, root.subroot("parked")?, key);
+        Ok(VolumeCopy { source: Root::open(self.path(name))?, mirror, new })
+    }
+
+    /// Returns whether the restore with this ID has set a volume's previous data aside.
+    pub fn can_revert(&self, name: &str, restore: &str) -> bool {
+        fs::read_to_string(self.dir(name).join(RESTORE_FILE)).is_ok_and(|id| id == restore)
+    }
+
+    /// Undoes [`Self::swap`], if that has taken effect, and keeps it from taking effect later. The restored
+    /// data is set aside, because a container may have written to it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the volume is mounted or is being moved, or if a user has removed the old data.
+    pub async fn revert(&self, name: &str, restore: &str) -> Result<()> {
+        let aside = aside_name(name, restore);
+        let alone = self.inner.locks.acquire(name).await;
+        self.discard_staged(restore);
+        if !self.can_revert(name, restore) {
+            return Ok(());
+        }
+        if self.dir(name).join(WAS_EMPTY_FILE).exists() {
+            drop(alone);
+            return self.clear(name).await.map(drop);
+        }
+        let _aside = self.inner.locks.acquire(&aside).await;
+        let old = self.record(&aside)?;
+        let _exclusive = (self.begin_replacing(&self.record(name)?)?, self.begin_replacing(&old)?);
+        exchange(&self.dir(&aside), &self.dir(name))
+    }
+
+    /// Deletes the data that [`Replacement::stage`] has kept for `restore`.
+    pub fn discard_staged(&self, restore: &str) {
+        let staged = Vec::from_iter(self.inner.staged.lock().extract_if(|_, (id, _)| id == restore));
+        drop(staged);
+    }
+
     pub(super) fn temp_dir(&self) -> Result<TempDir> {
         // The leading dot avoids collisions with volume names.
         let name = format!(".{}", random_id()?);
@@ -218,11 +369,11 @@ impl Volumes {
         .await
     }
 
-    /// Empties a local volume, like [`Replacement::commit`].
+    /// Empties a local volume, and sets its data aside like [`Self::swap`].
     ///
     /// # Errors
     ///
-    /// Fails like [`Self::begin_replacement`] and [`Replacement::commit`].
+    /// Fails like [`Self::begin_replacement`] and [`Self::swap`].
     pub async fn clear(&self, name: &str) -> Result<Option<String>> {
         let own = self.path(name);
         if names(&own)?.is_empty() {
@@ -233,7 +384,13 @@ impl Volumes {
         std::os::unix::fs::chown(&new.data, Some(old.uid()), Some(old.gid()))
             .and_then(|()| fs::set_permissions(&new.data, old.permissions()))
             .map_err(io("set the owner and mode of", &new.data))?;
-        new.commit().await
+        run_to_completion("emptying a volume", async move {
+            let new = blocking("syncing a volume", move || new.finish().map(|()| new)).await?;
+            let (volumes, name) = (new.temp.volumes.clone(), new.record.name.clone());
+            let _alone = volumes.inner.locks.acquire(&name).await;
+            new.commit(set_aside_name(&name)?).await
+        })
+        .await
     }
 
     /// Fails if the volume is mounted or being moved. The caller must hold the volume's lock.

@@ -6,18 +6,19 @@ use crate::routing::Routes;
 use gantry_auth::resource::sees_service;
 use gantry_auth::{PinnedId, Principal};
 use gantry_endpoints::plans::{
-    ControlPlan, InitBackups, ListBackups, ListMembers, ListPlans, ListServicePlans, ReplaceMember,
-    RestoreBackup,
+    ConfirmBackups, ControlPlan, InitBackups, ListBackupCoverage, ListBackups, ListMembers, ListPlans,
+    ListServicePlans, ReplaceMember, RestoreBackup, VerifyBackup,
 };
 use gantry_executor::restic::{Restic, ResticError};
 use gantry_http_server::ApiError;
-use gantry_model::backup::{self, BackupView};
+use gantry_model::backup::{BackupCoverage, BackupRef, BackupView, LABEL};
 use gantry_model::error::chain;
 use gantry_model::member::MemberView;
 use gantry_model::plan::{PlanCommand, PlanRequest, PlanView};
 use gantry_model::service::Service;
-use gantry_planner::{State, find, member, plans};
-use gantry_resources::backup_config::{self, BackupConfig};
+use gantry_planner::{State, backup, find, member, plans};
+use gantry_resources::backup_config::{self, BackupConfig, is_repository_path, repository_path};
+use gantry_resources::backup_history::BackupHistory;
 use std::path::Path;
 use std::time::Duration;
 
@@ -32,7 +33,10 @@ pub(super) fn routes() -> Routes {
         .endpoint(list_of_service)
         .endpoint(control)
         .endpoint(backups)
+        .endpoint(coverage)
+        .endpoint(confirm)
         .endpoint(restore)
+        .endpoint(verify)
         .endpoint(init)
 }
 
@@ -83,43 +87,139 @@ async fn control(daemon: Shared, PinnedId(id): PinnedId, request: ControlPlan) -
     Ok(daemon.cluster.control_plan(&id, PlanRequest::Control(request.name, command)).await?)
 }
 
+async fn coverage(
+    daemon: Shared,
+    principal: Principal,
+    _: ListBackupCoverage,
+) -> Result<Vec<BackupCoverage>, ApiError> {
+    let state = daemon.cluster.state().await?;
+    let services = state.persistent_services().filter(|it| sees_service(&principal, &it.spec));
+    let mut all = Vec::from_iter(services.filter_map(|service| backup::coverage(&state, service)));
+    all.sort_by(|a, b| a.service.cmp(&b.service));
+    Ok(all)
+}
+
+async fn confirm(daemon: Shared, PinnedId(id): PinnedId, _: ConfirmBackups) -> Result<(), ApiError> {
+    Ok(daemon.cluster.control_plan(&id, PlanRequest::ConfirmBackups).await?)
+}
+
 async fn backups(
     daemon: Shared,
+    principal: Principal,
     PinnedId(id): PinnedId,
-    _: ListBackups,
+    ListBackups { from, destination, .. }: ListBackups,
 ) -> Result<Vec<BackupView>, ApiError> {
+    if from.is_some() || destination.is_some() {
+        principal.require_all()?;
+    }
     let state = daemon.cluster.state().await?;
-    list_backups(&state, &*find::service(&state, &id).map_err(refused)?).await
+    let service = find::service(&state, &id).map_err(refused)?;
+    Source::find(&state, &service, from, destination)?.list(&state, &service).await
 }
 
-async fn list_backups(state: &State, service: &Service) -> Result<Vec<BackupView>, ApiError> {
-    // Admission checks who may use the repository only when backups are enabled.
-    let config = state.resources().get::<BackupConfig>(backup_config::NAME);
-    let config = config.filter(|_| service.spec.enables(backup::LABEL)).ok_or_else(|| {
-        ApiError::conflict(format!("service {} has no backups. Set x-gantry.backup", service.spec.name))
-    })?;
-    let restic = Restic(config.spec.service_repository(&service.spec));
-    let mut backups = within_timeout(&restic, restic.backups()).await?;
-    plans::mark_complete_backups(state, service, &mut backups);
-    Ok(backups)
+/// A repository to restore a service from.
+struct Source<'s> {
+    destination: String,
+    restic: Restic,
+    /// The history of the repository, if this cluster backs up to it.
+    history: Option<&'s BackupHistory>,
 }
 
-async fn restore(daemon: Shared, PinnedId(id): PinnedId, request: RestoreBackup) -> Result<(), ApiError> {
-    let backup = match request.backup {
-        Some(backup) => backup,
-        None => {
-            let state = daemon.cluster.state().await?;
-            let service = find::service(&state, &id).map_err(refused)?;
-            let latest = list_backups(&state, &service).await?.into_iter().rfind(|backup| backup.complete);
-            latest.map(|backup| backup.id).ok_or_else(|| {
-                let name = &service.spec.name;
-                ApiError::not_found(format!(
-                    "no backup has all replicas of service {name}. See `gantry backup ls {name}`"
-                ))
-            })?
+impl<'s> Source<'s> {
+    fn find(
+        state: &'s State,
+        service: &Service,
+        from: Option<String>,
+        destination: Option<String>,
+    ) -> Result<Self, ApiError> {
+        // Admission checks who may use the repository only when backups are enabled.
+        if !service.spec.enables(LABEL) {
+            let name = &service.spec.name;
+            return Err(ApiError::conflict(format!("service {name} has no backups. Set x-gantry.backup")));
         }
-    };
-    Ok(daemon.cluster.control_plan(&id, PlanRequest::Restore(backup)).await?)
+        let path = match from {
+            None => repository_path(&service.spec),
+            Some(path) if is_repository_path(&path) => path,
+            Some(name) => state.service_named(&name).map(|other| repository_path(&other.spec)).ok_or_else(|| {
+                ApiError::not_found(format!(
+                    "{name} is neither a service nor a repository, such as applications/shop/shop_db or services/db"
+                ))
+            })?,
+        };
+        let destination = destination.unwrap_or_else(|| backup_config::NAME.to_owned());
+        let config = state.resources().get::<BackupConfig>(&destination).ok_or_else(|| {
+            ApiError::not_found(format!(
+                "no such backup destination: {destination}. See `gantry resource ls backup-config`"
+            ))
+        })?;
+        let history =
+            state.resources().get::<BackupHistory>(&path).filter(|_| destination == backup_config::NAME);
+        Ok(Self {
+            destination,
+            restic: Restic(config.spec.repository(path)),
+            history: history.map(|it| it.spec),
+        })
+    }
+
+    async fn list(&self, state: &State, service: &Service) -> Result<Vec<BackupView>, ApiError> {
+        let mut backups = within_timeout(&self.restic, self.restic.backups()).await?;
+        backup::mark(state, service, self.history, &mut backups);
+        Ok(backups)
+    }
+
+    async fn choose(
+        self,
+        state: &State,
+        service: &Service,
+        id: Option<String>,
+        origin: Option<String>,
+    ) -> Result<(BackupView, BackupRef), ApiError> {
+        let all = self.list(state, service).await?;
+        let chosen =
+            backup::choose(all, self.history, id.as_deref(), origin.as_deref()).map_err(|reason| {
+                let url = self.restic.0.url();
+                ApiError::conflict(format!(
+                    "cannot choose a backup in {url}: {reason}. See `gantry backup ls`"
+                ))
+            })?;
+        let (destination, repository) = (self.destination, self.restic.0.path);
+        let backup =
+            BackupRef { destination, repository, origin: chosen.origin.clone(), id: chosen.id.clone() };
+        Ok((chosen, backup))
+    }
+}
+
+async fn restore(
+    daemon: Shared,
+    PinnedId(id): PinnedId,
+    request: RestoreBackup,
+) -> Result<BackupView, ApiError> {
+    let state = daemon.cluster.state().await?;
+    let service = find::service(&state, &id).map_err(refused)?;
+    let source = Source::find(&state, &service, request.from, request.destination)?;
+    let (chosen, backup) = source.choose(&state, &service, request.backup, request.origin).await?;
+    if !request.dry_run {
+        daemon.cluster.control_plan(&id, PlanRequest::Restore(backup)).await?;
+    }
+    Ok(chosen)
+}
+
+async fn verify(
+    daemon: Shared,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    request: VerifyBackup,
+) -> Result<BackupView, ApiError> {
+    let state = daemon.cluster.state().await?;
+    let service = find::service(&state, &id).map_err(refused)?;
+    let source = Source::find(&state, &service, None, None)?;
+    let (chosen, backup) = source.choose(&state, &service, request.backup, request.origin).await?;
+    // The service's command reads the data, which may be another cluster's.
+    if !chosen.is_current {
+        principal.require_all()?;
+    }
+    daemon.cluster.control_plan(&id, PlanRequest::Verify(backup)).await?;
+    Ok(chosen)
 }
 
 async fn init(daemon: Shared, InitBackups { body }: InitBackups) -> Result<(), ApiError> {
@@ -135,6 +235,9 @@ async fn init(daemon: Shared, InitBackups { body }: InitBackups) -> Result<(), A
         return Err(ApiError::bad_request(reason));
     }
     let restic = Restic(body.cluster_repository());
+    within_timeout(&restic, restic.init()).await?;
+    // The nodes may have other credentials than the managers.
+    let restic = Restic(body.repository(restic.0.path));
     within_timeout(&restic, restic.init()).await
 }
 

@@ -8,6 +8,7 @@ export const PATHS = {
   GetSecretKey: "/gantry/applications/{name}/secret-key",
   PullArtifact: "/gantry/artifacts",
   ReadAuditLog: "/gantry/audit",
+  ListBackupCoverage: "/gantry/backups",
   InspectBuilder: "/gantry/builder",
   ReviewAccess: "/gantry/can-i",
   ListQosClasses: "/gantry/classes",
@@ -48,6 +49,8 @@ export const PATHS = {
   InspectApplicationResource: "/gantry/resources/application/{name}",
   ListBackupConfigResources: "/gantry/resources/backup-config",
   InspectBackupConfigResource: "/gantry/resources/backup-config/{name}",
+  ListBackupHistoryResources: "/gantry/resources/backup-history",
+  InspectBackupHistoryResource: "/gantry/resources/backup-history/{name}",
   ListCatalogResources: "/gantry/resources/catalog",
   InspectCatalogResource: "/gantry/resources/catalog/{name}",
   ListCertificateResources: "/gantry/resources/certificate",
@@ -114,6 +117,7 @@ export interface Operations {
   GetSecretKey: { parameters: { name: string; }; response: SecretKey };
   PullArtifact: { parameters: { name: string; }; response: Artifact };
   ReadAuditLog: { parameters: { since?: string; until?: string; limit?: number; filters?: string; local?: boolean; }; response: AuditPage };
+  ListBackupCoverage: { parameters: {  }; response: Array<BackupCoverage> };
   InspectBuilder: { parameters: {  }; response: BuilderInfo };
   ReviewAccess: { parameters: { verb: string; kind: string; name?: string; label?: Array<string>; user?: string; socket?: string; }; response: AccessReview };
   ListQosClasses: { parameters: {  }; response: Array<QosClassSpec> };
@@ -154,6 +158,8 @@ export interface Operations {
   InspectApplicationResource: { parameters: { name: string; }; response: ApplicationResource };
   ListBackupConfigResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<BackupConfigResource> };
   InspectBackupConfigResource: { parameters: { name: string; }; response: BackupConfigResource };
+  ListBackupHistoryResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<BackupHistoryResource> };
+  InspectBackupHistoryResource: { parameters: { name: string; }; response: BackupHistoryResource };
   ListCatalogResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CatalogResource> };
   InspectCatalogResource: { parameters: { name: string; }; response: CatalogResource };
   ListCertificateResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CertificateResource> };
@@ -197,7 +203,7 @@ export interface Operations {
   PreviewSchedule: { parameters: { schedule: string; zone?: string; count?: number; from?: string; }; response: Array<UpcomingTime> };
   ListSchedulerTasks: { parameters: { name: string; }; response: Array<SchedulerTask> };
   InspectSchedulerTask: { parameters: { name: string; task: string; }; response: SchedulerTask };
-  ListBackups: { parameters: { id: string; }; response: Array<BackupView> };
+  ListBackups: { parameters: { id: string; from?: string; destination?: string; }; response: Array<BackupView> };
   ListMembers: { parameters: { id: string; }; response: Array<MemberView> };
   ListServicePlans: { parameters: { id: string; }; response: Array<PlanView> };
   VerifyImage: { parameters: { name: string; platform?: string; }; response: VerifiedImage };
@@ -229,11 +235,17 @@ export type AuditEntry = { By: string; Detail?: string; From: string; Kind: stri
 export type AuditOutcome = "begun" | "done" | "failed" | "refused";
 export type AuditPage = { Lines: Array<AuditEntry>; Warnings: Array<string>; };
 export type Availability = "active" | "pause" | "drain";
-export type BackupConfigInput = { Environment?: Record<string, string>; Password?: string; Root: string; Schedule?: string; };
+export type BackupConfigInput = { Environment?: Record<string, string>; Password?: string; PruneEnvironment?: Record<string, string>; ReadOnly?: boolean; Root: string; Schedule?: string; };
 export type BackupConfigResource = { Kind: "backup-config"; Metadata: Metadata; Spec: BackupConfigInput; Status: BackupStatus | null; };
+export type BackupCoverage = { BackedUpAt: string | null; Bytes: number; CheckedAt: string | null; Omitted: Array<string>; Service: string; ServiceID: string; Status: BackupHealth; VerifiedAt: string | null; };
+export type BackupHealth = "none" | "read-only" | "paused" | "failed" | "check-failed" | "verify-failed" | "shrunk" | "pending" | "ok";
+export type BackupHistoryInput = { Backups?: Array<BackupRecordInput>; Checks?: number; Origin?: string; State?: OriginStateInput; Volumes?: Array<string>; };
+export type BackupHistoryResource = { Kind: "backup-history"; Metadata: Metadata; Spec: BackupHistoryInput; Status: null; };
+export type BackupRecordInput = { Bytes: number; ID: string; IsComplete: boolean; IsDump: boolean; ShrunkFrom?: number | null; Time: string; };
+export type BackupRef = { Destination: string; ID: string; Origin: string; Repository: string; };
 export type BackupSource = { Command?: string | null; ID: string; };
-export type BackupStatus = { AttemptedAt: string | null; Error: string; Root: string; SucceededAt: string | null; };
-export type BackupView = { Complete: boolean; ID: string; Repository: string; Snapshot: string; Source: string; Time: string; };
+export type BackupStatus = { AttemptedAt: string | null; Error: string; Origin: string; Root: string; SucceededAt: string | null; };
+export type BackupView = { Cluster: string; Complete: boolean; ID: string; IsCurrent: boolean; IsUnknown: boolean; Origin: string; Repository: string; Snapshot: string; Source: string; Time: string; };
 export type Bandwidth = { Limit: number; Promised: number; };
 export type BandwidthInput = { Limit?: number; Promised?: number; };
 export type BindOptions = { CreateMountpoint?: boolean; NonRecursive?: boolean; Propagation?: string; ReadOnlyForceRecursive?: boolean; ReadOnlyNonRecursive?: boolean; };
@@ -399,9 +411,11 @@ export type NodeSnapshot = { TakenAt: string; Volumes: Record<string, string>; }
 export type NodeStep = "waiting" | "draining" | "running" | "recovering";
 export type ObjectName = { Kind: "service"; Name: string; } | { Kind: "network"; Name: string; } | { Kind: "secret"; Name: string; } | { Kind: "config"; Name: string; } | { Kind: "volume"; Name: string; };
 export type OciBundle = { Config: Record<string, unknown>; Id: string; Warnings: Array<string>; };
-export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes" | "Preload" | { Backup: BackupSource; } | { BackupSnapshot: string; } | { Prune: Retention; } | { CheckBackup: BackupSource; } | { Restore: BackupSource; };
+export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes" | "Preload" | { Backup: BackupSource; } | { BackupSnapshot: string; } | "FindBackups" | { Prune: Array<string>; } | { Check: Array<unknown>; } | { Download: Array<unknown>; } | { Swap: string; } | { Revert: string; } | { Discard: string; } | { Load: OperationKindLoad; } | { Verify: Verification; };
+export type OperationKindLoad = { backup: BackupRef; command: string; restore: string; };
 export type OperationState = "running" | "succeeded" | "failed";
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
+export type OriginStateInput = "new" | "active" | "replaced" | "recovered";
 export type OverallStatus = "ok" | "warning" | "critical" | "unknown";
 export type Overlap = "allow" | "skip" | "queue" | "replace";
 export type PendingNode = { Error: string; Snapshot: NodeSnapshot | null; };
@@ -475,7 +489,6 @@ export type ResourceRequirements = { Limits?: TaskResources | null; MemorySwappi
 export type ResourceRequirementsInput = { Limits?: TaskResourcesInput | null; MemorySwappiness?: number | null; Reservations?: TaskResourcesInput | null; SwapBytes?: number | null; };
 export type RestartCondition = "none" | "on-failure" | "any";
 export type RestartConditionInput = "none" | "on-failure" | "any";
-export type Retention = Record<string, number>;
 export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type RouteHistory = { ClientErrors: Array<number>; Requests: Array<number>; Route: string; Seconds: Array<number>; ServerErrors: Array<number>; Service: string; Times: Array<number>; };
 export type Run = { Cause: Cause; Due: string; EndedAt: string | null; ID: RunId; Job: string; JobID: string; Needs?: Array<UpstreamRun>; Number: number; Origin: RunId | null; ReadyAt: string; Reason: string; Shards: Array<Shard>; StartedAt: string | null; State: RunState; Tasks: number; Unnotified?: boolean; Version: Version; };
@@ -543,6 +556,7 @@ export type UpdateOrder = "stop-first" | "start-first";
 export type UpdateOrderInput = "stop-first" | "start-first";
 export type UpstreamRun = { Job: string; Origin: RunId; Run: number; State: RunState; };
 export type UserView = { CreatedAt?: string | null; Disabled: boolean; Grants: Array<Grant>; Groups: Array<string>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Origin?: Origin | null; Path?: string | null; Version: number; };
+export type Verification = { Backup: BackupRef; Command: string | null; RestoreCommand: string | null; };
 export type VerifiedImage = { Digest: string; Rule: string; Signatures: Array<Signature>; };
 export type Version = { Index: number; };
 export type Victim = { Container: string | null; Name: string; };

@@ -431,11 +431,18 @@ fn missing(
         latest.iter().any(|task| task.status.state == TaskState::Complete) && status.finished_tasks == 0;
     let reason =
         if has_exited { " Reason: a container exited with code 0 and will not be restarted" } else { reason };
-    let summary = format!("Service {name} has {running} of {replicas} containers ready.{reason}");
+    let holder = service.plans.iter().find(|plan| !plan.held.is_empty());
+    let held = holder.map(|plan| format!(" Reason: plan {} has stopped them", plan.name));
+    let summary = format!(
+        "Service {name} has {running} of {replicas} containers ready.{}",
+        held.as_deref().unwrap_or(reason)
+    );
     // Skip the delay if the problem cannot resolve itself.
     let needs_user = latest.iter().any(|task| task.is_stopped_by_user() || task.is_paused());
     let timeout = if needs_user || has_exited { 0 } else { timeout };
-    let advice = if latest.iter().any(|task| task.is_unhealthy()) {
+    let advice = if let Some(plan) = holder {
+        format!("See what the plan is waiting for: `gantry plan inspect {name} {}`", plan.name)
+    } else if latest.iter().any(|task| task.is_unhealthy()) {
         format!(
             "A container is unhealthy and will not be restarted automatically. Check its log: `gantry \
              service logs --tail 50 {name}`"

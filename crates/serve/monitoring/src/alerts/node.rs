@@ -83,9 +83,7 @@ fn full_volumes(monitor: &Monitor, limits: &Limits) -> impl Iterator<Item = Aler
         let severity = if free < CRITICAL_FREE_PERCENT { Severity::Critical } else { Severity::Warning };
         Alert::new("VolumeFull", severity, &name)
             .summary(format!("Volume {name} on {node} is nearly full: {megabytes} MB ({free}%) free."))
-            .advice(format!(
-                "Remove snapshots or clones, or run `gantry --node {node} volume resize {name} SIZE`"
-            ))
+            .advice(format!("Remove snapshots or clones, or run `gantry volume resize {name} SIZE`"))
     })
 }
 

@@ -5,8 +5,8 @@ use gantry_model::duration;
 use gantry_model::plan::{PlanState, PlanView};
 use gantry_model::service::Service;
 use gantry_model::time::Time;
-use gantry_planner::plan_spec::{BACKUP, next_state_backup};
-use gantry_planner::{State, member, plans};
+use gantry_planner::plan_spec::{BACKUP, CHECK, RESTORE, VERIFY, next_state_backup};
+use gantry_planner::{State, backup, member, plans};
 use gantry_resources::backup_config::{self, BackupConfig};
 use jiff::Timestamp;
 use std::time::Duration;
@@ -22,6 +22,7 @@ pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
     let mut alerts = Vec::from_iter(state_backup(state, now.into()));
     for service in state.persistent_services().filter(|service| !service.plans.is_empty()) {
         alerts.extend(plans::views(service).filter_map(|view| of_plan(service, view, now.into())));
+        alerts.extend(of_data(state, service));
         alerts.extend(member::blocked_drains(state, service).next().map(|(_, reason)| {
             let name = &service.spec.name;
             Alert::new("DrainBlocked", Severity::Warning, name)
@@ -43,6 +44,15 @@ fn of_plan(service: &Service, PlanView { plan, step, .. }: PlanView, now: Time) 
         PlanState::Failed if name == BACKUP => Alert::new("BackupFailed", Severity::Critical, owner)
             .summary(format!("The backup of service {owner} has failed: {message}."))
             .advice(format!("Fix the cause, then run `gantry backup create {owner}`")),
+        PlanState::Failed if name == CHECK => Alert::new("BackupCheckFailed", Severity::Critical, owner)
+            .summary(format!("The backups of service {owner} may not be restorable: {message}."))
+            .advice(format!(
+                "If the repository is damaged, rename it in the destination and run `gantry backup create {owner}`. \
+                 Otherwise fix the cause. Then run `gantry backup check {owner}`"
+            )),
+        PlanState::Failed if name == VERIFY => Alert::new("BackupVerifyFailed", Severity::Critical, owner)
+            .summary(format!("A backup of service {owner} has failed its verification: {message}."))
+            .advice(format!("Fix the cause, take a new backup if necessary, and run `gantry backup verify {owner}`")),
         _ if service.spec.is_stopped() => return None,
         _ if name == BACKUP && plan.task_id.is_none() && is_older(plan.due_since, OVERDUE_AFTER) => {
             Alert::new("BackupOverdue", Severity::Critical, owner)
@@ -52,9 +62,10 @@ fn of_plan(service: &Service, PlanView { plan, step, .. }: PlanView, now: Time) 
         }
         PlanState::Failed => Alert::new("PlanFailed", Severity::Warning, format!("{owner}/{name}"))
             .summary(format!("Plan {name} of service {owner} has failed at {message}."))
-            .advice(format!(
-                "Fix the cause, then run `gantry plan retry {owner} {name}`. You can also skip the step"
-            )),
+            .advice(match name == RESTORE && !plan.is_unfinished() {
+                true => format!("Fix the cause and restore again, or dismiss this with `gantry plan cancel {owner} {name}`"),
+                false => format!("Fix the cause, then run `gantry plan retry {owner} {name}`. You can also skip the step"),
+            }),
         PlanState::Running if plan.task_id.is_none() && is_older(plan.step_started_at, STALLED_AFTER) => {
             let age = duration::format(STALLED_AFTER);
             Alert::new("PlanStalled", Severity::Warning, format!("{owner}/{name}"))
@@ -69,9 +80,31 @@ fn of_plan(service: &Service, PlanView { plan, step, .. }: PlanView, now: Time) 
     Some(alert)
 }
 
+/// Returns an alert if a service's data is not what its backups had.
+fn of_data(state: &State, service: &Service) -> Option<Alert> {
+    let name = service.plan(BACKUP).map(|_| &service.spec.name)?;
+    if let Some(reason) = backup::pause_reason(state, service) {
+        let alert = Alert::new("BackupPaused", Severity::Critical, name);
+        let summary = format!("The backups of service {name} are paused, because {reason}.");
+        return Some(alert.summary(summary).advice(backup::pause_remedy(state, service)));
+    }
+    let latest = backup::history(state, service)?.latest()?;
+    let (before, bytes) = (latest.shrunk_from?, latest.bytes);
+    Some(
+        Alert::new("BackupShrunk", Severity::Critical, name)
+            .since(Some(latest.time))
+            .summary(format!("The backups of service {name} have shrunk from {before} to {bytes} bytes."))
+            .advice(format!(
+                "The earlier backups are kept. Check the service's data and its backup command, then run `gantry \
+                 backup create {name}`. If the data has shrunk on purpose, run `gantry backup confirm {name}`"
+            )),
+    )
+}
+
 fn state_backup(state: &State, now: Time) -> Option<Alert> {
     const SUBJECT: &str = "cluster state";
-    let config = state.resources().get::<BackupConfig>(backup_config::NAME)?;
+    let config =
+        state.resources().get::<BackupConfig>(backup_config::NAME).filter(|it| !it.spec.read_only)?;
     if !config.status.error.is_empty() {
         let summary = format!("The backup of the cluster state has failed: {}.", config.status.error);
         let advice = "Fix the cause. The backup is retried every five minutes";

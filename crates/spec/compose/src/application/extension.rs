@@ -132,7 +132,7 @@ fn add(
     };
     let label = label.name.to_owned();
     // Cron expressions can contain commas.
-    let separator = if label.ends_with(".schedule") { ";" } else { "," };
+    let separator = if label.ends_with("schedule") { ";" } else { "," };
     match text(node, separator) {
         Some(text) => drop(labels.insert(label, text)),
         None => notes.refuse(

@@ -69,10 +69,10 @@ impl Cluster {
             ));
         }
         let Source { mut state, name: source, .. } = read(&request, backup, &key).await?;
+        let mut notes = vec![format!("{source} has {}.", summary(&state))];
         drop_operations(&mut state)?;
         drop(manager.catch_up().await);
         let present = manager.store.newest();
-        let mut notes = vec![format!("{source} has {}.", summary(&state))];
         keep_nodes(&mut state, &present)?;
         if state.node(manager.store.id()).is_none() {
             return Err(Error::precondition(
@@ -114,7 +114,10 @@ impl Cluster {
         let addresses =
             Addresses::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)?;
         let Source { mut state, name: source, is_outdated } = read(&request, backup, &key).await?;
+        let mut notes = vec![format!("{source} has {}.", summary(&state))];
         drop_operations(&mut state)?;
+        let changes = gantry_planner::backup::after_recovery(&state, Timestamp::now());
+        apply(&mut state, &changes)?;
         let from = request
             .from
             .as_ref()
@@ -127,7 +130,6 @@ impl Cluster {
         for access in [&place.etcd, &from].into_iter().flatten() {
             earlier.extend(abandoned(access).await?);
         }
-        let mut notes = vec![format!("{source} has {}.", summary(&state))];
         let may_lose = is_outdated || request.from.is_none();
         notes.push(match (&request.from, is_outdated) {
             (None, _) => DATA_LOSS_WARNING.to_owned(),

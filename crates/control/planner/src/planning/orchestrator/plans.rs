@@ -1,24 +1,27 @@
 //! Runs the plans of a service ([`gantry_model::plan`]).
 //!
-//! - `build` creates the steps of each kind of plan.
+//! - `build` creates the steps of most kinds of plans, and `backup` and `restore` those of the others.
 //! - `step` runs one step, and `job` describes the container of a `job` step.
 //! - `request` applies the commands of users.
 //!
 //! A service's plans take turns. While one holds a replica or runs an operation, the others wait. A plan that
 //! only waits blocks no other, so that a member can be replaced while an update is waiting for it.
 
+mod backup;
 mod build;
 mod job;
 mod request;
+mod restore;
 mod step;
 
-pub use request::{apply, mark_complete_backups, reset};
+pub use request::{apply, reset};
 
 use crate::draft::Draft;
-use crate::plan_spec::{BACKUP, PlanSpecs, REPLACE, RESTORE, timetable};
-use crate::plan_status::{describe, is_interruptible, target};
+use crate::plan_spec::{BACKUP, CHECK, PlanSpecs, REPLACE, RESTORE, VERIFY, Work, timetable};
+use crate::plan_status::{describe, is_interruptible, is_restoring, target};
+use crate::state::State;
 use gantry_model::id::ServiceId;
-use gantry_model::plan::{Plan, PlanState, PlanView, StepState};
+use gantry_model::plan::{Action, OperationKind, Plan, PlanState, PlanView, StepState};
 use gantry_model::service::Service;
 use gantry_model::task::TaskState;
 use gantry_model::time::Time;
@@ -38,6 +41,9 @@ pub(super) fn reconcile(draft: &mut Draft<'_>, id: &ServiceId) {
         return;
     }
     let (specs, mut service) = (labels.valid_plans().cloned(), Service::clone(&stored));
+    if specs.as_ref().is_some_and(|specs| specs.backup().is_some()) {
+        crate::backup::follow_volumes(draft, &service);
+    }
     follow_definitions(draft, &mut service, specs.as_deref());
     follow_spec(draft, &mut service);
     for index in 0..service.plans.len() {
@@ -66,12 +72,24 @@ fn follow_definitions(draft: &mut Draft<'_>, service: &mut Service, specs: Optio
         let due = std::mem::replace(&mut service.plans[index].next_at, next.map(Time::from));
         next.into_iter().for_each(|next| draft.wake(next.into()));
         let Some(due) = due.filter(|due| *due <= draft.now && !service.spec.is_stopped()) else { continue };
+        if !has_work(&draft.state, service, &spec.work) {
+            continue;
+        }
         let plan = &mut service.plans[index];
         plan.due_since.get_or_insert(due);
         if !matches!(plan.state, PlanState::Running | PlanState::Paused) && !plan.is_busy() {
-            let steps = build::defined(&draft.state, service, spec, draft.now);
+            let steps = request::defined(&draft.state, service, &spec.work, true, draft.now);
             build::start(&mut service.plans[index], steps, draft.now);
         }
+    }
+}
+
+/// Returns whether a plan whose scheduled time has come is to run.
+fn has_work(state: &State, service: &Service, work: &Work) -> bool {
+    match work {
+        Work::Phases(_) => true,
+        Work::Backup(_) => crate::backup::obstacle(state, service).is_none(),
+        Work::Check | Work::Verify => crate::backup::latest(state, service).is_some(),
     }
 }
 
@@ -128,10 +146,12 @@ fn advance(draft: &mut Draft<'_>, service: &mut Service, index: usize) {
         if plan.state != PlanState::Running && plan.task_id.is_none() {
             return;
         }
-        let Some(current) = plan.current() else { return finish(&mut service.plans[index], draft.now) };
-        if is_backup && service.spec.is_stopped() {
+        let Some(current) = plan.current() else { return finish(draft, service, index) };
+        let stopped = (is_backup && service.spec.is_stopped()).then(|| "the service was stopped".to_owned());
+        let paused = || is_backup.then(|| crate::backup::obstacle(&draft.state, service)).flatten();
+        if let Some(reason) = stopped.or_else(paused) {
             service.plans[index].due_since = None;
-            return cancel(&mut service.plans[index], "the service was stopped");
+            return cancel(&mut service.plans[index], &reason);
         }
         if let Some(reason) = obstacle(service, index).filter(|_| plan.task_id.is_none()) {
             let plan = &mut service.plans[index];
@@ -148,14 +168,19 @@ fn advance(draft: &mut Draft<'_>, service: &mut Service, index: usize) {
                     || plan.task_id.is_some()
                     || !draft.passed(Some(began), BACKUP_WAIT_TIMEOUT) =>
             {
-                if !has_failed_step(plan) {
+                if !plan.has_failed_step() {
                     plan.message = reason;
                 }
                 return;
             }
+            Progress::LoadFailed { reason, restore } => {
+                service.plans[index].message =
+                    format!("{}: {reason}", describe(service, &service.plans[index]));
+                restore::undo_load(&mut service.plans[index], current, restore);
+            }
             Progress::Waiting(reason) | Progress::Failed(reason) => {
                 let reason = format!("{}: {reason}", describe(service, &service.plans[index]));
-                fail(&mut service.plans[index], current, reason);
+                fail(&mut service.plans[index], service.spec.is_stateful(), current, reason);
             }
         }
     }
@@ -166,45 +191,63 @@ fn obstacle(service: &Service, index: usize) -> Option<String> {
     if service.spec.is_stopped() {
         return Some("the service is stopped".to_owned());
     }
-    let mut others = service.plans.iter().enumerate().filter(|(other, _)| *other != index);
-    let (_, busy) = others.find(|(_, plan)| plan.is_busy() && !service.plans[index].is_busy())?;
+    let own = &service.plans[index];
+    let blocks = |other: &&Plan| match other.name.as_str() {
+        name if name == own.name || own.is_busy() => false,
+        // These use no replica, but a backup could delete what they read.
+        CHECK | VERIFY => own.name == BACKUP && other.is_busy(),
+        // The restored data may yet be taken back.
+        RESTORE if own.name == BACKUP => is_restoring(service),
+        _ => other.is_busy(),
+    };
+    let busy = service.plans.iter().find(blocks)?;
     Some(format!("waiting for plan {}", busy.name))
-}
-
-fn has_failed_step(plan: &Plan) -> bool {
-    plan.steps.iter().any(|step| step.state == StepState::Failed)
 }
 
 fn end_step(plan: &mut Plan, index: usize, state: StepState) {
     plan.steps[index].state = state;
     (plan.failures, plan.step_started_at, plan.task_id) = (0, None, None);
-    if !has_failed_step(plan) {
+    if !plan.has_failed_step() {
         plan.message.clear();
     }
 }
 
-/// Stops a plan at a failed step. A backup instead restarts the replica and continues with the next one.
-fn fail(plan: &mut Plan, index: usize, reason: String) {
-    if !has_failed_step(plan) {
+/// Stops a plan at a failed step. A backup instead restarts the replica and continues with the next one, and
+/// a restore of volumes is undone.
+fn fail(plan: &mut Plan, is_stateful: bool, index: usize, reason: String) {
+    if restore::is_undone(plan) {
+        plan.message = format!("the restore could not be undone: {reason}");
+    } else if !plan.has_failed_step() {
         plan.message = reason;
+    }
+    if restore::undo(plan, is_stateful, StepState::Failed) {
+        return;
     }
     if plan.name != BACKUP {
         (plan.state, plan.task_id) = (PlanState::Failed, None);
         return;
     }
     end_step(plan, index, StepState::Failed);
+    // Without the search, the data may be an empty replacement for that of another origin.
+    let is_last = plan.steps[index].action == Action::Execute(OperationKind::FindBackups);
     let phase = plan.steps[index].phase.clone();
-    let rest = plan.steps[index + 1..].iter_mut().take_while(|step| step.phase == phase);
+    let rest = plan.steps[index + 1..].iter_mut().take_while(|step| is_last || step.phase == phase);
     rest.for_each(|step| step.state = StepState::Skipped);
     plan.held.clear();
 }
 
-fn finish(plan: &mut Plan, now: Time) {
+fn finish(draft: &mut Draft<'_>, service: &mut Service, index: usize) {
+    let plan = &mut service.plans[index];
     plan.held.clear();
-    if has_failed_step(plan) {
+    if restore::is_undone(plan) {
+        restore::finish_undo(plan);
+    } else if plan.has_failed_step() {
         plan.state = PlanState::Failed;
     } else {
-        (plan.state, plan.succeeded_at, plan.due_since) = (PlanState::Complete, Some(now), None);
+        (plan.state, plan.succeeded_at, plan.due_since) = (PlanState::Complete, Some(draft.now), None);
+        if plan.name == RESTORE {
+            restore::record(draft, service);
+        }
     }
 }
 

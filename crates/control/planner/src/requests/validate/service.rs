@@ -105,9 +105,22 @@ fn check_spec(
     check_mesh_reaches(&wanted)?;
     crate::reservation::check_service(state, &wanted)?;
     update_strategy::check(&wanted, stable)?;
+    existing.map_or(Ok(()), |existing| check_keeps_restore(&wanted, existing))?;
     existing.map_or(Ok(()), |existing| check_keeps_volume(state, &wanted, existing))?;
     team::admit(state, &wanted, existing)?;
     Ok(wanted)
+}
+
+/// Rejects the removal of replicas whose restore could not be undone afterward.
+fn check_keeps_restore(wanted: &ServiceSpec, existing: &Service) -> Result<(), ValidationError> {
+    let is_fewer = matches!(wanted.mode, ServiceMode::Replicated { replicas: new @ 1.. } if Some(new) < existing.replicas());
+    if is_fewer && crate::plan_status::is_restoring(existing) {
+        return Err(ValidationError::Precondition(format!(
+            "cannot scale service {0} down while it is being restored. Wait, or run `gantry plan cancel {0} restore`",
+            wanted.name
+        )));
+    }
+    Ok(())
 }
 
 /// Rejects an update that would, as a side effect, separate replicas from their data. An example is an update

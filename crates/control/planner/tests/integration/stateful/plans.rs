@@ -3,7 +3,6 @@
 use super::{STEP, cluster, database};
 use crate::disk::sized;
 use crate::world::{World, node, set_image};
-use gantry_model::backup::BackupView;
 use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::member::StartReason;
 use gantry_model::plan::{Action, OperationKind, Plan, PlanCommand, PlanRequest, PlanState};
@@ -14,7 +13,6 @@ use gantry_resources::backup_config::{BackupConfig, NAME};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::{RawResource, Resource};
-use jiff::SignedDuration;
 use std::collections::BTreeSet;
 
 const HOOKS: [(&str, &str); 4] = [
@@ -25,26 +23,26 @@ const HOOKS: [(&str, &str); 4] = [
 ];
 
 impl World {
-    fn request(&mut self, request: &PlanRequest) {
+    pub(super) fn request(&mut self, request: &PlanRequest) {
         let changes = plans::apply(&self.state, "db", request, self.now).expect("a valid request");
         self.apply(&changes);
     }
 
-    fn control(&mut self, name: &str, command: PlanCommand) {
+    pub(super) fn control(&mut self, name: &str, command: PlanCommand) {
         self.request(&PlanRequest::Control(name.into(), command));
     }
 
-    fn plan_of(&self, id: &ServiceId, name: &str) -> Plan {
+    pub(super) fn plan_of(&self, id: &ServiceId, name: &str) -> Plan {
         self.service(id).plan(name).expect("the plan").clone()
     }
 
-    fn await_plan(&mut self, id: &ServiceId, name: &str, state: PlanState) {
+    pub(super) fn await_plan(&mut self, id: &ServiceId, name: &str, state: PlanState) {
         self.until(&format!("plan {name} is {state}"), |world| world.plan_of(id, name).state == state);
     }
 
     /// Steps until no plan runs, with a new leader at every step. Returns each operation as `WHAT FOR in
     /// WHERE`, followed by the members that were ready when it began.
-    fn operations(&mut self, id: &ServiceId) -> Vec<String> {
+    pub(super) fn operations(&mut self, id: &ServiceId) -> Vec<String> {
         let (mut seen, mut log) = (BTreeSet::<TaskId>::new(), Vec::new());
         for _ in 0..300 {
             self.planner = Planner::default();
@@ -67,7 +65,11 @@ impl World {
 
     pub fn init_backups(&mut self) {
         let config = BackupConfig { root: "/backups".into(), password: "x".repeat(20), ..Default::default() };
-        let mut wanted = RawResource::new(BackupConfig::KIND, NAME, &config);
+        self.set_destination(&config);
+    }
+
+    pub(super) fn set_destination(&mut self, config: &BackupConfig) {
+        let mut wanted = RawResource::new(BackupConfig::KIND, NAME, config);
         wanted.metadata.id = self.ids.resource();
         self.apply(
             &kinds::put(&self.state, &wanted, kinds::PutMode::Apply, self.now).expect("a valid config"),
@@ -164,83 +166,6 @@ fn a_hanging_step_times_out_and_blocks_no_other_service() {
 }
 
 #[test]
-fn a_scheduled_backup_stops_one_member_at_a_time() {
-    let mut world = cluster(2);
-    world.init_backups();
-    let db = world.deploy_members(database(2, &[("backup", "true")]));
-    assert_eq!(world.plan_of(&db, "backup").state, PlanState::Idle);
-    world.now += SignedDuration::from_hours(3);
-    let expected = [
-        "preload 2 in 2 [1, 2]",
-        "back-up 2 in 2 [1]",
-        "preload 1 in 1 [1, 2]",
-        "back-up 1 in 1 [2]",
-        "prune 1 in 1 [1, 2]",
-    ];
-    assert_eq!(world.operations(&db), expected);
-    assert_eq!(world.plan_of(&db, "backup").state, PlanState::Complete);
-}
-
-#[test]
-fn a_failed_backup_leaves_no_member_stopped() {
-    let mut world = cluster(2);
-    world.init_backups();
-    let db = world.deploy_members(database(2, &[("backup", "true")]));
-    world.control("backup", PlanCommand::Start);
-    world.until("a member is stopped", |world| world.ready(&db).len() == 1);
-    world.broken.insert(STEP.into());
-    world.await_plan(&db, "backup", PlanState::Failed);
-    world.until("all members run", |world| world.ready(&db).len() == 2);
-    assert!(world.plan_of(&db, "backup").message.starts_with("back-up db-2"));
-}
-
-#[test]
-fn a_restore_stops_nothing_until_the_backup_is_found_and_starts_nothing_half_restored() {
-    let mut world = cluster(2);
-    world.init_backups();
-    let db = world.deploy_members(database(2, &[("backup", "true")]));
-    world.broken.insert(STEP.into());
-    world.request(&PlanRequest::Restore("typo".into()));
-    assert_eq!(world.operations(&db), ["check-backup 1 in 1 [1, 2]"]);
-
-    world.broken.clear();
-    world.request(&PlanRequest::Restore("1".into()));
-    world.until("the members are stopped", |world| world.ready(&db).is_empty());
-    world.broken.insert(STEP.into());
-    world.steps(60);
-    assert_eq!((world.plan_of(&db, "restore").state, world.ready(&db)), (PlanState::Failed, vec![]));
-    assert!(gantry_planner::write::removal(&world.service(&db)).is_err());
-    world.broken.clear();
-    world.control("restore", PlanCommand::Retry);
-    assert_eq!(world.operations(&db), ["restore 1 in 1 []", "restore 2 in 2 []"]);
-    assert_eq!(world.start_reasons(&db), [StartReason::Restore; 2]);
-}
-
-#[test]
-fn an_incomplete_backup_is_neither_a_success_nor_the_latest() {
-    let mut world = cluster(2);
-    world.init_backups();
-    let db = world.deploy_members(database(2, &[("backup", "true")]));
-    world.control("backup", PlanCommand::Start);
-    world.until("a member is stopped", |world| world.ready(&db).len() == 1);
-    world.control("backup", PlanCommand::Skip);
-    world.await_plan(&db, "backup", PlanState::Failed);
-    assert_eq!((world.plan_of(&db, "backup").succeeded_at, world.ready(&db)), (None, vec![1, 2]));
-
-    let mut backups =
-        [("old", "replica-2"), ("old", "replica-1"), ("new", "replica-2")].map(|(id, source)| BackupView {
-            id: id.into(),
-            source: source.into(),
-            time: world.now.into(),
-            snapshot: String::new(),
-            repository: String::new(),
-            complete: false,
-        });
-    plans::mark_complete_backups(&world.state, &world.service(&db), &mut backups);
-    assert_eq!(backups.map(|backup| backup.complete), [true, true, false]);
-}
-
-#[test]
 fn a_plan_that_cannot_finish_is_rejected_before_it_stops_a_member() {
     let mut world = cluster(3);
     world.init_backups();
@@ -250,28 +175,11 @@ fn a_plan_that_cannot_finish_is_rejected_before_it_stops_a_member() {
     world.drain(1, true);
     for (request, reason) in [
         (PlanRequest::Replace(1, Some("host3".into())), "scheduling constraints"),
-        (PlanRequest::Restore("1".into()), "is not on an active node"),
+        (PlanRequest::Restore(Default::default()), "is not on an active node"),
     ] {
         let error = plans::apply(&world.state, "db", &request, world.now).expect_err("an error").to_string();
         assert!(error.contains(reason), "{error}");
     }
-}
-
-#[test]
-fn only_the_node_that_runs_a_backup_gets_its_password() {
-    let mut world = cluster(2);
-    world.init_backups();
-    let db = world.deploy_members(database(1, &[("backup", "true")]));
-    world.control("backup", PlanCommand::Start);
-    world.step();
-    let has_repository = |number| {
-        let tasks = gantry_planner::assignment(&world.state, &node(number)).tasks;
-        tasks.iter().filter_map(|task| task.operation.as_ref()).any(|it| it.repository.is_some())
-    };
-    assert_eq!([1, 2].map(has_repository), [1, 2].map(|number| number == world.node_of(&db, 1)));
-    assert!(
-        world.state.tasks().iter().filter_map(|it| it.operation.as_ref()).all(|it| it.repository.is_none())
-    );
 }
 
 #[test]

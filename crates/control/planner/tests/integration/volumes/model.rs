@@ -56,6 +56,8 @@ struct Model {
     acknowledged: BTreeMap<String, u64>,
     /// The rows in the latest backup of each volume.
     saved: BTreeMap<String, u64>,
+    /// The rows that each volume had before the restore with the given ID.
+    set_aside: BTreeMap<(String, String), u64>,
     /// Whether the service with a volume per slot is stateful.
     has_members: bool,
     /// The current names of the services.
@@ -83,6 +85,7 @@ impl Model {
             driver: Driver::default(),
             acknowledged: BTreeMap::new(),
             saved: BTreeMap::new(),
+            set_aside: BTreeMap::new(),
             has_members: seed % 2 == 1,
             names: ["db", "files", "slots", "image", "web", "shared"].map(str::to_owned),
             releases: Vec::new(),

@@ -3,9 +3,9 @@
 import { act, get, read, type Json } from "../api";
 import type { Service } from "../live";
 import { to } from "../route";
-import type { Plan } from "../schema";
+import type { BackupView, Plan } from "../schema";
 import { ask, Card, List, State, Trouble, usePolled } from "../ui";
-import { ago } from "../words";
+import { ago, bytes } from "../words";
 
 const MOODS = { idle: "off", running: "busy", paused: "off", failed: "bad", complete: "good", canceled: "off" } as const;
 
@@ -95,12 +95,14 @@ function Backups({ id, name, plan: { SucceededAt: latest, State: state, Message:
   // Poll infrequently: each request opens the restic repository.
   const [all, error] = usePolled((signal) => read("here", "ListBackups", { id }, signal), 30_000, id, latest);
   // A backup has one snapshot for each replica, and is restored as a whole.
-  const backups = all && [...new Map(all.map((snapshot) => [snapshot.ID, snapshot])).values()].reverse();
-  const sources = (backup: string) => all?.filter((one) => one.ID === backup).map((one) => one.Source).sort().join(", ");
-  const restore = (backup: string) => ask({
-    title: `Restore ${name}`, verb: "Restore", isDangerous: true, text: `The data of all replicas will be replaced with backup ${backup}.`,
-    command: () => `gantry backup restore ${name} ${backup}`,
-    run: () => act("here", `/gantry/services/${id}/restore?backup=${encodeURIComponent(backup)}`),
+  const key = (backup: BackupView) => `${backup.Origin} ${backup.ID}`;
+  const backups = all && [...new Map(all.map((snapshot) => [key(snapshot), snapshot])).values()].reverse();
+  const sources = (backup: BackupView) => all?.filter((one) => key(one) === key(backup)).map((one) => one.Source).sort().join(", ");
+  const restore = ({ ID: backup, Origin: origin, IsCurrent: isCurrent, Cluster: cluster }: BackupView) => ask({
+    title: `Restore ${name}`, verb: "Restore", isDangerous: true,
+    text: `The data of all replicas will be replaced with backup ${backup}${isCurrent ? "" : `, which is from origin ${origin} in cluster ${cluster}`}.`,
+    command: () => `gantry backup restore ${isCurrent ? "" : `--origin ${origin} `}${name} ${backup}`,
+    run: () => act("here", `/gantry/services/${id}/restore?${new URLSearchParams({ backup, origin })}`).then(() => `Started to restore ${name}`),
   });
   const start = () => ask({
     title: `Back up ${name}`, verb: "Back up", text: <BackupNotice id={id} />, command: () => `gantry plan start ${name} backup`,
@@ -109,11 +111,36 @@ function Backups({ id, name, plan: { SucceededAt: latest, State: state, Message:
   return (
     <Card title={`Backups of ${name}`} aside={<button type="button" disabled={state === "running"} onClick={start}>{state === "running" ? "Backing up…" : "Back up now"}</button>}>
       <Trouble text={error || (state === "failed" ? `The last backup failed: ${message}` : "")} />
-      <List label="backups" none="No backups yet." head={["ID", "State", "Sources", "Taken", "Actions"]}
+      <List label="backups" none="No backups yet." head={["ID", "State", "Sources", "Taken", "Origin", "Actions"]}
         rows={backups?.map((backup) => ({
-          key: backup.ID,
-          cells: [backup.ID, backup.Complete ? <State state="complete" /> : <State state="incomplete" as="bad" />, sources(backup.ID), ago(backup.Time),
-            backup.Complete && <button type="button" class="small danger" onClick={() => restore(backup.ID)}>Restore</button>],
+          key: key(backup),
+          cells: [backup.ID, backup.IsUnknown ? <State state="unknown" as="bad" /> : backup.Complete ? <State state="complete" /> : <State state="incomplete" as="bad" />, sources(backup), ago(backup.Time),
+            backup.IsCurrent ? "current" : backup.Origin,
+            backup.Complete && <button type="button" class="small danger" onClick={() => restore(backup)}>Restore</button>],
+        }))} />
+    </Card>
+  );
+}
+
+/** Lists every service that has data, with the state of its backups. */
+export function BackupCoverage() {
+  const [all, , again] = usePolled((signal) => read("here", "ListBackupCoverage", {}, signal), 5_000);
+  if (!all?.length) return null;
+  const confirm = (id: string, name: string, isPaused: boolean) => ask({
+    title: `Confirm the data of ${name}`, verb: "Confirm",
+    text: isPaused ? "The current data will be backed up from now on. The earlier backups are kept." : "The smaller backups will count as normal ones, and the earlier backups will expire as usual.",
+    command: () => `gantry backup confirm ${name}`,
+    run: () => act("here", `/gantry/services/${id}/backups/confirm`).then(again),
+  });
+  return (
+    <Card title="Backup coverage">
+      <List label="backup coverage" none="" head={["Service", "Status", "Last backup", "Size", "Last check", "Last verified", "Omitted", "Actions"]}
+        rows={all.map(({ ServiceID: id, Service: name, Status: status, BackedUpAt: taken, Bytes: size, CheckedAt: checked, VerifiedAt: verified, Omitted: omitted }) => ({
+          key: id,
+          text: `${name} ${status}`,
+          cells: [<a href={to("services", id)}>{name}</a>, <State state={status} as={status === "ok" ? "good" : ["none", "pending", "read-only"].includes(status) ? "off" : "bad"} />,
+            taken ? ago(taken) : "none", taken && bytes(size), checked ? ago(checked) : "none", verified ? ago(verified) : "none", omitted.join(", "),
+            ["paused", "shrunk"].includes(status) && <button type="button" class="small" onClick={() => confirm(id, name, status === "paused")}>Confirm data</button>],
         }))} />
     </Card>
   );

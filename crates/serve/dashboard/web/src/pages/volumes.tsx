@@ -12,7 +12,7 @@ import { ask, Card, Facts, List, Page, State, Trouble, usePolled, type Bulk, typ
 import { ago, bytes, many, quoted } from "../words";
 import { Happened, isAbout } from "./events";
 import { NodeState } from "./overview";
-import { ServiceBackups } from "./plans";
+import { BackupCoverage, ServiceBackups } from "./plans";
 
 function askToCreate(then: () => void): void {
   const options = (size: string): Record<string, string> => (size ? { filesystem: "btrfs", size } : {});
@@ -62,6 +62,7 @@ export function Volumes() {
       {!noSystem.value && nodes.value.size > 0 && <BoundVolumes />}
       {!noSystem.value && nodes.value.size > 1 && <Standbys />}
       {nodes.value.size > 0 && <ClusterVolumes />}
+      {nodes.value.size > 0 && <BackupCoverage />}
       {!noSystem.value && <BackupDestination />}
     </Page>
   );
@@ -81,12 +82,19 @@ function askForDestination(old: BackupConfigInput | undefined, then: () => void)
       id: { label: "S3 access key ID" },
       key: { label: "S3 secret access key", type: "password" },
       region: { label: "S3 region", hint: "Optional." },
+      pruneId: { label: "S3 access key ID for pruning", hint: "Optional. Only managers get this key, so the other one needs no permission to delete backups." },
+      pruneKey: { label: "S3 secret access key for pruning", type: "password" },
+      access: { label: "Access", options: ["read-write", "read-only"], value: old?.ReadOnly ? "read-only" : undefined, hint: "A read-only destination is only restored from, as in a drill." },
     },
-    command: ({ root, schedule }) => `gantry backup init --password-file FILE${schedule && ` --schedule ${quoted(schedule)}`} ${quoted(root || "DESTINATION")}`,
-    run: async ({ root, schedule, password, repeated, id, key, region }) => {
+    command: ({ root, schedule, access }) => `gantry backup init --password-file FILE${access === "read-only" ? " --read-only" : ""}${schedule && ` --schedule ${quoted(schedule)}`} ${quoted(root || "DESTINATION")}`,
+    run: async ({ root, schedule, password, repeated, id, key, region, pruneId, pruneKey, access }) => {
       if (password !== repeated) throw new Error("The passwords do not match.");
-      const variables = Object.entries({ AWS_ACCESS_KEY_ID: id, AWS_SECRET_ACCESS_KEY: key, AWS_DEFAULT_REGION: region }).filter(([, value]) => value && root.startsWith("s3:"));
-      const spec = { Root: root.trim(), Schedule: schedule, Password: password, Environment: Object.fromEntries(variables) };
+      const variables = (id: string, key: string) =>
+        Object.fromEntries(Object.entries({ AWS_ACCESS_KEY_ID: id, AWS_SECRET_ACCESS_KEY: key, AWS_DEFAULT_REGION: region }).filter(([, value]) => value && root.startsWith("s3:")));
+      const spec = {
+        Root: root.trim(), Schedule: schedule, Password: password, ReadOnly: access === "read-only",
+        Environment: variables(id, key), PruneEnvironment: pruneId ? variables(pruneId, pruneKey) : {},
+      };
       await ensureCluster();
       // This fails for a wrong password or wrong credentials, before they replace working ones.
       await act("here", "/gantry/backups/init", spec);
@@ -100,11 +108,11 @@ function BackupDestination() {
   const [all, , again] = usePolled(async (signal) => (isCluster ? read("here", "ListBackupConfigResources", {}, signal) : []), 10_000, isCluster);
   // Only administrators may read it.
   if (!all) return null;
-  const { Spec: spec, Status: status } = all[0] ?? {};
+  const { Spec: spec, Status: status } = all.find((one) => one.Metadata.Name === "default") ?? {};
   return (
     <Card title="Backup destination" aside={<button type="button" onClick={() => askForDestination(spec, again)}>Set destination</button>}>
       <Trouble text={status?.Error ?? ""} />
-      {spec ? <Facts facts={[["Destination", spec.Root], ["Last backup of the cluster state", ago(status?.SucceededAt ?? undefined)]]} /> : <p class="quiet">Nothing is backed up until you set a destination.</p>}
+      {spec ? <Facts facts={[["Destination", spec.Root + (spec.ReadOnly ? " (read-only)" : "")], ["Last backup of the cluster state", ago(status?.SucceededAt ?? undefined)]]} /> : <p class="quiet">Nothing is backed up until you set a destination.</p>}
     </Card>
   );
 }

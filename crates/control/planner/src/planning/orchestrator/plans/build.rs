@@ -4,15 +4,13 @@ use crate::draft::Draft;
 use crate::index::is_live;
 use crate::orchestrator::slot::slots_of;
 use crate::orchestrator::update::is_as_wanted;
-use crate::plan_spec::{
-    BackupSpec, DEPLOY, PhaseSpec, PlanSpec, SCALE, StatefulSpec, StepSpec, UPDATE, Work,
-};
+use crate::plan_spec::{DEPLOY, PhaseSpec, SCALE, StatefulSpec, StepSpec, UPDATE};
 use crate::state::State;
 use crate::status::answers;
 use crate::{member, volume};
 use gantry_model::id::NodeId;
 use gantry_model::member::{Member, PRIMARY, StartReason};
-use gantry_model::plan::{Action, BackupSource, MemberHook, OperationKind, Plan, PlanState, Step, StepState};
+use gantry_model::plan::{Action, MemberHook, OperationKind, Plan, PlanState, Step, StepState};
 use gantry_model::service::Service;
 use gantry_model::task::SlotKey;
 use gantry_model::time::Time;
@@ -20,25 +18,25 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// A list of steps under construction.
-struct Steps<'s> {
+pub struct Steps<'s> {
     service: &'s Service,
-    all: Vec<Step>,
+    pub all: Vec<Step>,
 }
 
 impl<'s> Steps<'s> {
-    fn new(service: &'s Service) -> Self {
+    pub fn new(service: &'s Service) -> Self {
         Self { service, all: Vec::new() }
     }
 
     /// Adds a phase with several steps for one replica.
-    fn for_replica(&mut self, name: &str, slot: u64, actions: impl IntoIterator<Item = Action>) {
+    pub fn for_replica(&mut self, name: &str, slot: u64, actions: impl IntoIterator<Item = Action>) {
         let phase = format!("{name} {}", member::name(self.service, slot)).trim_start().to_owned();
         let step = |action| Step { phase: phase.clone(), slot, action, state: StepState::Pending };
         self.all.extend(actions.into_iter().map(step));
     }
 
     /// Adds a phase with the same step for several replicas.
-    fn for_each(&mut self, phase: &str, slots: impl IntoIterator<Item = u64>, action: &Action) {
+    pub fn for_each(&mut self, phase: &str, slots: impl IntoIterator<Item = u64>, action: &Action) {
         let step =
             |slot| Step { phase: phase.to_owned(), slot, action: action.clone(), state: StepState::Pending };
         self.all.extend(slots.into_iter().map(step));
@@ -58,14 +56,14 @@ fn hook(spec: &StatefulSpec, hook: MemberHook) -> Option<Action> {
 
 /// Returns a service's slots in the order in which to disrupt them. The primary goes last, so that it changes
 /// only once.
-fn in_order(state: &State, service: &Service) -> Vec<u64> {
+pub fn in_order(state: &State, service: &Service) -> Vec<u64> {
     let (mut slots, roles) = (Vec::from_iter(member::slots(state, service)), member::roles(state, service));
     slots.sort_by_key(|slot| (roles.get(slot) == Some(&PRIMARY), Reverse(*slot)));
     slots
 }
 
 /// Returns the replica for work that any replica can do: the primary, or else the first one that is ready.
-fn any(state: &State, service: &Service) -> Option<u64> {
+pub fn any(state: &State, service: &Service) -> Option<u64> {
     let (slots, ready) = (in_order(state, service), member::ready(state, service));
     slots.iter().rfind(|slot| ready.contains_key(slot)).or(slots.last()).copied()
 }
@@ -195,13 +193,10 @@ pub fn replace(service: &Service, spec: &StatefulSpec, slot: u64, node: Option<N
     steps.all
 }
 
-/// Returns the steps of a plan that the service's labels define.
-pub fn defined(state: &State, service: &Service, spec: &PlanSpec, now: Time) -> Vec<Step> {
+/// Returns the steps of a user's plan.
+pub fn phases(state: &State, service: &Service, phases: &[PhaseSpec]) -> Vec<Step> {
     let mut steps = Steps::new(service);
-    match &spec.work {
-        Work::Phases(phases) => phases.iter().for_each(|phase| add_phase(state, &mut steps, phase)),
-        Work::Backup(backup) => add_backup(state, &mut steps, backup, now),
-    }
+    phases.iter().for_each(|phase| add_phase(state, &mut steps, phase));
     steps.all
 }
 
@@ -231,59 +226,4 @@ fn add_phase(state: &State, steps: &mut Steps<'_>, phase: &PhaseSpec) {
     for slot in slots {
         steps.for_replica(&phase.name, slot, phase.steps.iter().flat_map(actions));
     }
-}
-
-/// Returns whether one snapshot covers all of a replica's data. Snapshots of several volumes would be taken
-/// at different times, so a database and its log would not match.
-fn can_snapshot(service: &Service) -> bool {
-    let mounts = service.spec.task_template.mounts().iter();
-    let volumes: Vec<_> = mounts.filter(|mount| mount.is_node_bound() && !mount.read_only).collect();
-    matches!(volumes[..], [one] if one.supports_snapshots()) && service.anonymous_volumes.is_empty()
-}
-
-fn add_backup(state: &State, steps: &mut Steps<'_>, spec: &BackupSpec, now: Time) {
-    let id = now.timestamp().strftime("%Y%m%dT%H%M%SZ").to_string();
-    let backup = Action::Execute(OperationKind::Backup(BackupSource {
-        id: id.clone(),
-        command: spec.command.clone(),
-    }));
-    let one = any(state, steps.service).unwrap_or_default();
-    if spec.command.is_some() || one == 0 {
-        steps.for_replica("back up", one, [Action::Wait, backup]);
-    } else if can_snapshot(steps.service) {
-        for slot in in_order(state, steps.service) {
-            let backup = Action::Execute(OperationKind::BackupSnapshot(id.clone()));
-            steps.for_replica("back up", slot, [Action::Wait, backup]);
-        }
-    } else {
-        for slot in in_order(state, steps.service) {
-            // The preload also shows that the repository works before the replica is stopped.
-            let preload = Action::Execute(OperationKind::Preload);
-            let actions =
-                [Action::Wait, preload, Action::Stop, backup.clone(), Action::Start(None), Action::Wait];
-            steps.for_replica("back up", slot, actions);
-        }
-    }
-    steps.for_each("prune", [one], &Action::Execute(OperationKind::Prune(spec.retention.clone())));
-}
-
-/// Returns the steps that restore the backup `id`. Nothing stops until all of its parts are known to exist.
-pub fn restore(state: &State, service: &Service, spec: &BackupSpec, id: String) -> Vec<Step> {
-    let source = BackupSource { id, command: spec.restore_command.clone() };
-    let (is_dump, mut steps) = (source.command.is_some(), Steps::new(service));
-    let slots = match is_dump {
-        true => vec![any(state, service).unwrap_or_default()],
-        false => Vec::from_iter(member::slots(state, service)),
-    };
-    let mut add = |phase, action| steps.for_each(phase, slots.iter().copied(), &action);
-    add("check", Action::Execute(OperationKind::CheckBackup(source.clone())));
-    if !is_dump {
-        add("stop", Action::ForceStop);
-    }
-    add("restore", Action::Execute(OperationKind::Restore(source)));
-    if !is_dump {
-        add("start", Action::Start(service.spec.is_stateful().then_some(StartReason::Restore)));
-    }
-    add("wait", Action::Wait);
-    steps.all
 }

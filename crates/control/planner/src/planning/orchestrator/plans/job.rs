@@ -46,6 +46,14 @@ pub fn complete(
     Ok(())
 }
 
+/// Returns a spec that has only the secrets and configs of `replica`, and what their templates can refer to.
+pub fn files_of(replica: &Task) -> TaskSpec {
+    let ContainerSpec { image, env, secrets, configs, .. } =
+        replica.spec.container_spec.clone().unwrap_or_default();
+    let container_spec = Some(ContainerSpec { image, env, secrets, configs, ..ContainerSpec::default() });
+    TaskSpec { container_spec, ..TaskSpec::default() }
+}
+
 fn container(service: &Service, mut spec: ContainerSpec, job: &JobStep) -> ContainerSpec {
     (spec.command, spec.args) = (job.command.clone(), Vec::new());
     if !job.image.is_empty() {

@@ -1,23 +1,22 @@
 //! Applies the commands of users to plans.
 
-use super::{build, cancel, end_step, fail, position};
+use super::{backup, build, cancel, end_step, fail, position, restore};
 use crate::change::Change;
 use crate::eligibility::is_open;
 use crate::error::ValidationError;
 use crate::object::{Object, ObjectRef};
-use crate::plan_spec::{BACKUP, REPLACE, RESTORE};
+use crate::plan_spec::{BACKUP, CHECK, REPLACE, RESTORE, VERIFY, Work};
 use crate::reservation::Disk;
 use crate::state::State;
 use crate::{find, member, scheduler, volume};
-use gantry_model::backup::BackupView;
 use gantry_model::member::StartReason;
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::plan::{Action, PlanCommand, PlanRequest, PlanState, Step, StepState};
 use gantry_model::service::{Service, UpdateState};
 use gantry_model::task::Task;
 use gantry_model::time::Time;
+use gantry_resources::volume_move::VolumeMove;
 use jiff::Timestamp;
-use std::collections::BTreeSet;
 
 type Result<T> = std::result::Result<T, ValidationError>;
 
@@ -41,7 +40,15 @@ pub fn apply(state: &State, service: &str, request: &PlanRequest, now: Timestamp
                     "service {owner} does not define a plan named {name}. See `gantry plan ls`"
                 ));
             };
-            let steps = build::defined(state, &service, spec, now);
+            if let Some(reason) = crate::backup::obstacle(state, &service).filter(|_| name == BACKUP) {
+                return refuse(format!("cannot back up service {owner}: {reason}"));
+            }
+            if name == VERIFY && crate::backup::latest(state, &service).is_none() {
+                return refuse(format!(
+                    "service {owner} has no backup to verify. Run `gantry backup create {owner}`"
+                ));
+            }
+            let steps = defined(state, &service, &spec.work, false, now);
             start(&mut service, name, steps, now)?;
         }
         PlanRequest::Control(name, command) => control(&mut service, name, *command)?,
@@ -55,23 +62,69 @@ pub fn apply(state: &State, service: &str, request: &PlanRequest, now: Timestamp
             let node = node.as_deref().map(|node| find::node(state, node)).transpose()?;
             node.iter().try_for_each(|node| check_destination(state, &service, *slot, node))?;
             check_disk(state, &service, *slot, node.as_deref())?;
+            let probe = Task { slot: *slot, ..volume::first_task(state, &service.spec) };
+            check_not_moving(state, volume::record_names(state, &probe))?;
             let steps = build::replace(&service, spec, *slot, node.map(|node| node.id.clone()));
             start(&mut service, REPLACE, steps, now)?;
         }
-        PlanRequest::Restore(id) => {
+        PlanRequest::ConfirmBackups => return Ok(vec![crate::backup::confirm(state, &service)?]),
+        PlanRequest::Verify(backup) => {
+            let steps = backup::verify_steps(state, &service, backup.clone());
+            start(&mut service, VERIFY, steps, now)?;
+        }
+        PlanRequest::Restore(backup) => {
             let Some(spec) = labels.valid_plans().and_then(|specs| specs.backup()) else {
                 return refuse(format!(
                     "cannot restore service {owner}: it has no backups. Set x-gantry.backup"
                 ));
             };
+            if member::slots(state, &service).is_empty() {
+                return refuse(format!(
+                    "cannot restore service {owner}: it has no replicas. Start the service first"
+                ));
+            }
+            check_not_moving(state, volume::service_records(state, &service))?;
             if spec.restore_command.is_none() {
                 check_nodes_available(state, &service)?;
             }
-            let steps = build::restore(state, &service, spec, id.clone());
+            // Its parts would not match, and its retention could delete the backup that is being restored.
+            let running = service.plans.iter_mut().filter(|plan| plan.name == BACKUP && plan.is_unfinished());
+            running.for_each(|plan| cancel(plan, "a restore has begun"));
+            let steps = restore::steps(state, &service, spec, backup.clone(), now);
             start(&mut service, RESTORE, steps, now)?;
         }
     }
     Ok(vec![Change::replace(Object::Service(Box::new(service)))])
+}
+
+/// Returns the steps of a plan that the service's labels define.
+pub(super) fn defined(
+    state: &State,
+    service: &Service,
+    work: &Work,
+    is_scheduled: bool,
+    now: Time,
+) -> Vec<Step> {
+    match work {
+        Work::Phases(phases) => build::phases(state, service, phases),
+        Work::Backup(spec) => backup::steps(state, service, spec, now),
+        Work::Verify => {
+            backup::verify_steps(state, service, crate::backup::latest(state, service).unwrap_or_default())
+        }
+        Work::Check => backup::check_steps(state, service, is_scheduled),
+    }
+}
+
+/// Rejects a plan that replaces data while a move is copying it, which would bring the old data back.
+fn check_not_moving(state: &State, records: impl IntoIterator<Item = String>) -> Result<()> {
+    let is_moving =
+        |record: &String| state.resources().all::<VolumeMove>().any(|it| it.status.is_moving(record));
+    records.into_iter().find(is_moving).map_or(Ok(()), |name| {
+        refuse(format!(
+            "cannot replace the data of volume {name} while it is moving. Wait, or run `gantry volume move --cancel \
+             {name}`"
+        ))
+    })
 }
 
 /// Rejects a node for a replaced member before the member is stopped.
@@ -128,21 +181,6 @@ fn check_nodes_available(state: &State, service: &Service) -> Result<()> {
     }
 }
 
-/// Marks the backups that have everything that a restore of `service` needs. A failed or canceled backup may
-/// lack some replicas.
-pub fn mark_complete_backups(state: &State, service: &Service, backups: &mut [BackupView]) {
-    let spec = state.settings(&service.id).valid_plans().and_then(|plans| plans.backup());
-    let needed: Vec<String> = match spec.is_some_and(|spec| spec.command.is_some()) {
-        true => vec!["dump".to_owned()],
-        false => member::slots(state, service).into_iter().map(|slot| format!("replica-{slot}")).collect(),
-    };
-    let parts: BTreeSet<(String, String)> =
-        backups.iter().map(|it| (it.id.clone(), it.source.clone())).collect();
-    for backup in backups {
-        backup.complete = needed.iter().all(|source| parts.contains(&(backup.id.clone(), source.clone())));
-    }
-}
-
 fn start(service: &mut Service, name: &str, steps: Vec<Step>, now: Time) -> Result<()> {
     let owner = service.spec.name.clone();
     if service.spec.is_stopped() {
@@ -172,7 +210,7 @@ fn start(service: &mut Service, name: &str, steps: Vec<Step>, now: Time) -> Resu
 }
 
 fn control(service: &mut Service, name: &str, command: PlanCommand) -> Result<()> {
-    let owner = service.spec.name.clone();
+    let (owner, is_stateful) = (service.spec.name.clone(), service.spec.is_stateful());
     let Some(plan) = service.plans.iter_mut().find(|plan| plan.name == name) else {
         return Err(ValidationError::NotFound { kind: "plan", name: format!("{name} of service {owner}") });
     };
@@ -218,8 +256,19 @@ fn control(service: &mut Service, name: &str, command: PlanCommand) -> Result<()
         }
         // An incomplete backup must not count as a success.
         (PlanCommand::Skip, _) if name == BACKUP => {
-            fail(plan, current, "a user skipped a step".to_owned());
+            fail(plan, is_stateful, current, "a user skipped a step".to_owned());
             plan.state = PlanState::Running;
+        }
+        (PlanCommand::Skip, _) if name == CHECK || name == VERIFY => {
+            return cannot("the backups would count as good");
+        }
+        (PlanCommand::Skip, _)
+            if name == RESTORE && plan.steps[current].action != Action::Wait && !restore::is_undone(plan) =>
+        {
+            return cannot("the service would count as restored. Retry the step, or cancel the plan");
+        }
+        (PlanCommand::Cancel, _) if restore::is_undone(plan) => {
+            return cannot("it is being undone. To leave a replica with the data that it has, skip the step");
         }
         (PlanCommand::Skip, _) => {
             end_step(plan, current, StepState::Skipped);
@@ -228,7 +277,11 @@ fn control(service: &mut Service, name: &str, command: PlanCommand) -> Result<()
         (PlanCommand::Cancel, _) if is_rollout => {
             return cannot("it applies the service's spec. Roll back or scale the service, or skip the step");
         }
-        (PlanCommand::Cancel, _) => cancel(plan, "canceled by a user"),
+        (PlanCommand::Cancel, _) => {
+            if !restore::undo(plan, is_stateful, StepState::Skipped) {
+                cancel(plan, "canceled by a user");
+            }
+        }
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Runs one step of a plan. A step is called in every planning pass until it is done, so each call works from
 //! the stored state alone.
 
-use super::job;
+use super::{backup, build, job};
 use crate::draft::Draft;
 use crate::eligibility::{is_lost, is_open};
 use crate::index::{holds_resources, is_live, is_placed, wanted};
@@ -15,6 +15,7 @@ use crate::status::answers;
 use gantry_model::duration;
 use gantry_model::id::NodeId;
 use gantry_model::member::{Member, Reservation, StartReason};
+use gantry_model::node::NodeRole;
 use gantry_model::plan::{Action, JobStep, MemberHook, Operation, OperationKind, Plan, Step};
 use gantry_model::service::Service;
 use gantry_model::task::{SlotKey, Task, TaskState, TaskStatus};
@@ -25,6 +26,12 @@ use std::time::Duration;
 const HOOK_RETRIES: u32 = 4;
 /// The delay before a failed step is repeated. It doubles with each of the first [`HOOK_RETRIES`] failures.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// How long a replica must be ready on restored data.
+const STABLE_PERIOD: Duration = Duration::from_secs(3);
+/// After this many exits of a replica on restored data, the restore has failed.
+const MAX_EXITS: usize = 3;
+/// How long to wait for a node to delete a download. It also does that when it restarts.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum length of a node's error message in a plan, in characters.
 const MAX_ERROR_LEN: usize = 800;
 
@@ -33,6 +40,11 @@ pub enum Progress {
     Done,
     Waiting(String),
     Failed(String),
+    /// A dump has failed to load, and the restore with this ID has a copy of the previous data.
+    LoadFailed {
+        reason: String,
+        restore: String,
+    },
 }
 
 /// Runs the steps of `service.plans[index]`. The caller stores `service` afterward.
@@ -59,7 +71,12 @@ impl Runner<'_, '_> {
     }
 
     pub fn run(&mut self, step: usize) -> Progress {
-        let Step { slot, action, .. } = self.plan().steps[step].clone();
+        let Step { mut slot, action, .. } = self.plan().steps[step].clone();
+        if matches!(&action, Action::Execute(kind) if is_dump(kind)) && self.plan().task_id.is_none() {
+            // The primary may have changed since the plan began.
+            slot = build::any(&self.draft.state, self.service).unwrap_or(slot);
+            self.plan().steps[step].slot = slot;
+        }
         if slot == 0 {
             return Progress::Failed("no replica matches".to_owned());
         }
@@ -69,6 +86,9 @@ impl Runner<'_, '_> {
             && !member::slots(&self.draft.state, self.service).contains(&slot)
         {
             // The replica was scaled down after the plan began.
+            if matches!(action, Action::Execute(OperationKind::Revert(_))) {
+                return Progress::Failed("the replica was scaled down, and has the restored data".to_owned());
+            }
             self.plan().held.remove(&slot);
             return Progress::Done;
         }
@@ -86,6 +106,7 @@ impl Runner<'_, '_> {
             },
             Action::ForceStop => self.stop(slot),
             Action::Start(reason) => self.start(slot, reason),
+            Action::Wait if self.service.plans[self.index].name == RESTORE => self.await_restored(slot),
             Action::Wait if member::ready(&self.draft.state, self.service).contains_key(&slot) => {
                 Progress::Done
             }
@@ -93,6 +114,29 @@ impl Runner<'_, '_> {
             Action::Reassign(node) => self.reassign(slot, node),
             Action::Hook(hook) => self.hook(slot, hook),
             Action::Execute(OperationKind::Job(job)) => self.job(slot, job),
+            // The step is safe to repeat, and the replicas stay stopped until it succeeds.
+            Action::Execute(kind @ OperationKind::Revert(_)) => {
+                self.execute_with_retries(slot, kind, Host::Own, HOOK_RETRIES)
+            }
+            Action::Execute(kind @ OperationKind::Discard(_)) => {
+                let began = self.plan().step_started_at;
+                match self.execute(slot, kind, Host::Own) {
+                    waiting @ Progress::Waiting(_) if !self.draft.passed(began, DISCARD_TIMEOUT) => waiting,
+                    _ => Progress::Done,
+                }
+            }
+            Action::Execute(ref kind @ OperationKind::Load { ref restore, .. }) => {
+                let task = self.plan().task_id.clone().and_then(|id| self.draft.state.task(&id));
+                let has_copy = task.and_then(|task| task.status.container_status.as_ref()?.count) == Some(1);
+                // Other replicas may have received a part of the dump.
+                let is_alone = member::slots(&self.draft.state, self.service).len() == 1;
+                match self.execute(slot, kind.clone(), Host::Own) {
+                    Progress::Failed(reason) if has_copy && is_alone => {
+                        Progress::LoadFailed { reason, restore: restore.clone() }
+                    }
+                    other => other,
+                }
+            }
             Action::Execute(kind) => self.execute(slot, kind, Host::Own),
             Action::RunOnPeer(command) => self.execute(slot, OperationKind::Run(command), Host::Peer),
         }
@@ -100,6 +144,30 @@ impl Runner<'_, '_> {
 
     fn not_ready(&self, slot: u64) -> Progress {
         Progress::Waiting(member::why_not_ready(&self.draft.state, self.service, slot))
+    }
+
+    /// Waits until a replica has been ready for a moment. An unhealthy one may be replaying its log.
+    fn await_restored(&mut self, slot: u64) -> Progress {
+        let (began, timeout) = (self.plan().step_started_at, self.timeout());
+        let since = member::ready(&self.draft.state, self.service).get(&slot).map(|task| task.running_at);
+        if let Some(since) = since {
+            let is_stable = self.draft.passed(since, STABLE_PERIOD);
+            return if is_stable { Progress::Done } else { Progress::Waiting("monitoring".to_owned()) };
+        }
+        let tasks = tasks_in(self.draft, self.service, slot);
+        let has_exited = |task: &&Arc<Task>| {
+            matches!(task.status.state, TaskState::Failed | TaskState::Complete) && task.ended_at >= began
+        };
+        let exits = Vec::from_iter(tasks.tasks().iter().filter(has_exited));
+        let is_final = exits.len() >= MAX_EXITS || !tasks.tasks().iter().any(|task| is_live(task));
+        match exits.last().filter(|_| is_final).map(|task| task.status.err.as_str()) {
+            Some("") => Progress::Failed("the replica exits on the restored data".to_owned()),
+            Some(error) => Progress::Failed(format!("the replica fails on the restored data: {error}")),
+            None if self.draft.passed(began, timeout) => {
+                Progress::Failed(format!("the replica is not ready after {}", duration::format(timeout)))
+            }
+            None => self.not_ready(slot),
+        }
     }
 
     fn add(&mut self, slot: u64, start_reason: StartReason) -> Progress {
@@ -260,7 +328,7 @@ impl Runner<'_, '_> {
     }
 
     /// Runs an operation on a node, through a task that is not a replica.
-    fn execute(&mut self, slot: u64, kind: OperationKind, host: Host) -> Progress {
+    fn execute(&mut self, slot: u64, mut kind: OperationKind, host: Host) -> Progress {
         if let Some(id) = self.plan().task_id.clone() {
             let task = self.draft.state.task(&id).cloned();
             let progress =
@@ -276,6 +344,10 @@ impl Runner<'_, '_> {
                 Host::Peer => Progress::Waiting("no other replica is ready".to_owned()),
             };
         };
+        let Some(node_id) = self.node_for(&kind, &host) else {
+            return Progress::Waiting("no manager is available".to_owned());
+        };
+        backup::begin(self.draft, self.service, &self.service.plans[self.index], &mut kind);
         let operation =
             Operation { host: host.id.clone(), kind, env: self.environment(slot), repository: None };
         let now = Some(self.draft.now);
@@ -286,7 +358,7 @@ impl Runner<'_, '_> {
             service_id: self.service.id.clone(),
             service_name: self.service.spec.name.clone(),
             slot,
-            node_id: host.node_id.clone(),
+            node_id,
             status: TaskStatus { timestamp: now, state: TaskState::Assigned, ..TaskStatus::default() },
             desired_state: TaskState::Complete,
             operation: Some(Box::new(operation)),
@@ -297,18 +369,41 @@ impl Runner<'_, '_> {
         {
             return Progress::Failed(reason.to_string());
         }
+        if task.operation.as_ref().is_some_and(|it| matches!(it.kind, OperationKind::Verify(_))) {
+            task.spec = job::files_of(&host).into();
+        }
         self.plan().task_id = Some(task.id.clone());
         let progress = self.watch(&task);
         self.draft.put_task(task);
         progress
     }
 
+    /// Returns the node that runs an operation: that of its host, unless only managers can delete backups.
+    fn node_for(&self, kind: &OperationKind, host: &Task) -> Option<NodeId> {
+        let state = &self.draft.state;
+        let has_credentials =
+            crate::backup::destination(state).is_some_and(|it| !it.prune_environment.is_empty());
+        if !has_credentials || !matches!(kind, OperationKind::Prune(_)) {
+            return Some(host.node_id.clone());
+        }
+        let mut managers = state.nodes().iter().filter(|node| node.spec.role == NodeRole::Manager);
+        managers.find(|node| answers(state, &node.id)).map(|node| node.id.clone())
+    }
+
     fn watch(&mut self, task: &Task) -> Progress {
         let node = self.draft.state.node(&task.node_id).map(|node| node.description.hostname.clone());
         let own =
             task.plan_job().map(|job| Duration::from_millis(job.timeout_millis)).filter(|it| !it.is_zero());
+        let kind = task.operation.as_ref().map(|operation| &operation.kind);
+        let is_stopped = matches!(kind, Some(OperationKind::Backup(source)) if source.command.is_none());
+        let downtime = crate::backup::settings(&self.draft.state, self.service).filter(|_| is_stopped);
+        let downtime = downtime.map(|spec| spec.max_downtime);
         let (node, timeout) =
-            (node.unwrap_or_else(|| task.node_id.to_string()), own.unwrap_or(self.timeout()));
+            (node.unwrap_or_else(|| task.node_id.to_string()), own.or(downtime).unwrap_or(self.timeout()));
+        if let Some(kind) = kind.filter(|_| task.status.state == TaskState::Complete) {
+            let count = task.status.container_status.as_ref().and_then(|status| status.count);
+            backup::end(self.draft, self.service, kind, count.unwrap_or_default());
+        }
         if task.status.state.is_terminal() {
             self.draft.delete(ObjectRef::Task(task.id.clone()));
             let error: String = task.status.err.chars().take(MAX_ERROR_LEN).collect();
@@ -320,7 +415,9 @@ impl Runner<'_, '_> {
         if is_lost(self.draft, &task.node_id) {
             Progress::Failed(format!("node {node} is down"))
         } else if self.draft.passed(task.created_at, timeout) {
-            Progress::Failed(format!("timed out after {} on node {node}", duration::format(timeout)))
+            let remedy =
+                downtime.map_or("", |_| ". To keep the replica stopped longer, set backup.max-downtime");
+            Progress::Failed(format!("timed out after {} on node {node}{remedy}", duration::format(timeout)))
         } else {
             Progress::Waiting(format!("running on node {node}"))
         }
@@ -352,20 +449,22 @@ impl Runner<'_, '_> {
         };
         let suits = |task: &&Arc<Task>| match (kind, host) {
             (_, Host::Peer) => task.slot != slot && runs(task) && task.status.condition.is_none(),
-            (OperationKind::Prune(_) | OperationKind::CheckBackup(_), _) => true,
+            (OperationKind::FindBackups | OperationKind::Prune(_) | OperationKind::Check(..), _) => true,
             _ if task.slot != slot => false,
             (OperationKind::Job(job), _) if !job.mounts_volumes => true,
             (OperationKind::Run(_) | OperationKind::Preload | OperationKind::BackupSnapshot(_), _) => {
                 runs(task)
             }
-            (OperationKind::Backup(source) | OperationKind::Restore(source), _)
-                if source.command.is_some() =>
-            {
-                runs(task)
+            (OperationKind::Discard(_), _) => true,
+            (OperationKind::Download(..) | OperationKind::Verify(_), _) => {
+                task.status.state >= TaskState::Ready
             }
+            (OperationKind::Load { .. }, _) => runs(task),
+            (OperationKind::Backup(source), _) if source.command.is_some() => runs(task),
             (
                 OperationKind::Backup(_)
-                | OperationKind::Restore(_)
+                | OperationKind::Swap(_)
+                | OperationKind::Revert(_)
                 | OperationKind::ClearVolumes
                 | OperationKind::Job(_),
                 _,
@@ -386,4 +485,9 @@ impl Runner<'_, '_> {
             format!("GANTRY_MEMBERS={}", Vec::from_iter(slots.map(|it| member::name(service, it))).join(",")),
         ]
     }
+}
+
+fn is_dump(kind: &OperationKind) -> bool {
+    matches!(kind, OperationKind::Load { .. })
+        || matches!(kind, OperationKind::Backup(it) if it.command.is_some())
 }

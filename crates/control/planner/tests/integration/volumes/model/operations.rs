@@ -171,7 +171,7 @@ impl Model {
             Operation::JobPlan => self.control("repair", PlanCommand::Start),
             Operation::SkipStep => self.control("repair", PlanCommand::Skip),
             Operation::BackUpVolumes => self.control("backup", PlanCommand::Start),
-            Operation::RestoreVolumes => self.request(&PlanRequest::Restore("latest".into())),
+            Operation::RestoreVolumes => self.request(&PlanRequest::Restore(Default::default())),
             Operation::ReplaceMember => self.replace_member(index as u64 % 3 + 1, number),
             Operation::SetVolumeAvailability => {
                 self.set_volume_availability(VolumeAvailability::ALL[number - 1])
@@ -312,6 +312,14 @@ impl Model {
     }
 
     fn scale(&mut self, index: usize, replicas: u64) {
+        // The managers refuse to scale a service down while it is being restored.
+        let is_restoring = |it: &Service| it.plan("restore").is_some_and(|plan| plan.is_unfinished());
+        if self
+            .service(index)
+            .is_some_and(|it| is_restoring(&it) && replicas > 0 && Some(replicas) < it.replicas())
+        {
+            return;
+        }
         self.update(index, |spec| spec.mode = ServiceMode::Replicated { replicas });
     }
 
@@ -466,6 +474,8 @@ impl Model {
         let plans = self.service(PER_SLOT).map(|service| service.plans.clone()).unwrap_or_default();
         for plan in plans.iter().filter(|plan| plan.state == PlanState::Failed) {
             self.control(&plan.name, PlanCommand::Cancel);
+            // A restore that is being undone cannot be canceled.
+            self.control(&plan.name, PlanCommand::Retry);
         }
     }
 }

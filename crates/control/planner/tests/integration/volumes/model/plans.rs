@@ -65,7 +65,10 @@ impl Model {
         let (name, machine) = (format!("slot-{slot}"), &self.machines[node]);
         let needs_stop = matches!(
             kind,
-            OperationKind::Backup(_) | OperationKind::Restore(_) | OperationKind::ClearVolumes
+            OperationKind::Backup(_)
+                | OperationKind::Swap(_)
+                | OperationKind::Revert(_)
+                | OperationKind::ClearVolumes
         );
         if needs_stop && machine.is_written(&name) {
             self.fail(&format!("{kind:?} works on {name} while a container writes to it"));
@@ -73,12 +76,19 @@ impl Model {
         let found = self.machines.get_mut(node).expect("a machine").volumes.get_mut(&name);
         let (volume, rows): (&mut Directory, u64) = match (kind, found, self.saved.get(&name)) {
             (OperationKind::ClearVolumes, Some(volume), _) => (volume, 0),
-            (OperationKind::Restore(_), Some(volume), Some(rows)) => (volume, *rows),
+            (OperationKind::Swap(id), Some(volume), Some(rows)) => {
+                self.set_aside.insert((name.clone(), id.clone()), volume.rows);
+                (volume, *rows)
+            }
+            (OperationKind::Revert(id), Some(volume), _) => {
+                let Some(rows) = self.set_aside.remove(&(name.clone(), id.clone())) else { return true };
+                (volume, rows)
+            }
             (OperationKind::Backup(_), Some(volume), _) => {
                 self.saved.insert(name, volume.rows);
                 return true;
             }
-            (OperationKind::CheckBackup(_), _, saved) => return saved.is_some(),
+            (OperationKind::Download(..), _, saved) => return saved.is_some(),
             _ => return !needs_stop,
         };
         volume.rows = rows;

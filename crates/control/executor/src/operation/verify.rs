@@ -1,0 +1,173 @@
+//! Tries a backup out in a temporary copy of a replica's container.
+
+use super::{OperationController, PIPEFAIL, Result, StepError};
+use crate::container::{self, LABEL_TASK_ID};
+use crate::{find, init_containers};
+use gantry_engine::{ContainerView, CreateRequest, HealthStatus, MountPoint, RemoveOptions};
+use gantry_model::container::{
+    ContainerMount, HostAddress, MountSource, NetworkMode, ProcessConfig, Resources, Security, Spec,
+};
+use gantry_model::plan::Verification;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a copy without a health check must keep running.
+const STABLE_PERIOD: Duration = Duration::from_secs(5);
+
+impl OperationController {
+    pub(super) async fn verify(&self, verification: &Verification) -> Result<()> {
+        let verified = self.try_backup(verification).await;
+        // Otherwise the copy would outlive the step.
+        let removed = self.remove_copy().await;
+        verified.and(removed)
+    }
+
+    async fn try_backup(
+        &self,
+        Verification { backup, restore_command, command }: &Verification,
+    ) -> Result<()> {
+        let (replica, id) = (self.container()?, self.context.task.id.as_str());
+        let saved = if restore_command.is_none() { self.volumes().await? } else { Vec::new() };
+        let copy = self.create_copy(&replica, &saved).await?;
+        let dump = match restore_command {
+            Some(command) => Some((self.download_dump(backup).await?, command)),
+            None => {
+                // The backup knows a volume by the first of its mount points.
+                let with_copy = |own: &MountPoint| {
+                    let original = replica.mounts.iter().find(|it| it.destination == own.destination)?;
+                    let saved = saved.iter().find(|it| it.name == original.name)?;
+                    Some(MountPoint { name: own.name.clone(), ..saved.clone() })
+                };
+                let volumes = Vec::from_iter(copy.mounts.iter().filter_map(with_copy));
+                self.download(backup, &volumes, id).await?;
+                for volume in volumes {
+                    self.engine.volumes.swap(&volume.name, id).await?;
+                }
+                None
+            }
+        };
+        self.engine.containers.start(copy.id.as_str()).await?;
+        self.await_healthy(&copy).await?;
+        if let Some((dump, command)) = dump {
+            self.load(&copy, dump, command).await?;
+            self.await_healthy(&copy).await?;
+        }
+        match command {
+            Some(command) => self.run_command(&copy, &[PIPEFAIL, "sh", command]).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn create_copy(&self, replica: &ContainerView, saved: &[MountPoint]) -> Result<ContainerView> {
+        let task = &self.context.task;
+        let mut spec = isolated(replica.spec.clone(), &replica.mounts, saved);
+        // With this label, the copy is removed with its task, also after a crash.
+        spec.program.labels.insert(LABEL_TASK_ID.to_owned(), task.id.to_string());
+        let request = CreateRequest {
+            name: Some(format!("{}.verify.{}", task.service_name, task.id)),
+            spec,
+            image_id: replica.image_id.map(|id| id.to_string()),
+            files: container::request(&self.context, None, |name| Ok(name.to_owned()))?.files,
+            ..CreateRequest::default()
+        };
+        let (engine, creating) = (self.engine.clone(), Arc::clone(&self.creating).lock_owned().await);
+        let create = async move {
+            let _creating = creating;
+            engine.containers.create(request).await
+        };
+        Ok(self.engine.containers.get(gantry_task::spawn(create).await??.id.as_str())?)
+    }
+
+    async fn await_healthy(&self, copy: &ContainerView) -> Result<()> {
+        let (containers, id) = (&self.engine.containers, copy.id.as_str());
+        let is_decided = |view: &ContainerView| {
+            !view.state.alive()
+                || view.state.health.as_ref().is_some_and(|it| it.status != HealthStatus::Starting)
+        };
+        let decided = containers.wait_until(id, is_decided);
+        let view = match containers.get(id)?.state.health {
+            Some(_) => decided.await?,
+            None => match tokio::time::timeout(STABLE_PERIOD, decided).await {
+                Ok(view) => view?,
+                Err(_) => return Ok(()),
+            },
+        };
+        if !view.state.alive() {
+            let output = init_containers::output(&self.engine, id).await;
+            return Err(StepError::CopyExited { code: view.state.exit_code, output });
+        }
+        match view.state.health.filter(|health| health.status == HealthStatus::Unhealthy) {
+            Some(health) => Err(StepError::CopyUnhealthy(
+                health.log.last().map(|check| check.output.trim().to_owned()).unwrap_or_default(),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the copy and its volumes, if there is one.
+    pub(super) async fn remove_copy(&self) -> Result<()> {
+        let (_creating, id) = (self.creating.lock().await, &self.context.task.id);
+        self.engine.volumes.discard_staged(id.as_str());
+        let Some(copy) = find(&self.engine, id) else { return Ok(()) };
+        let options = RemoveOptions { force: true, volumes: true, link: false };
+        Ok(self.engine.containers.remove(copy.id.as_str(), options).await?)
+    }
+}
+
+/// Returns the spec of a copy that can reach nothing outside itself. It lists what is kept, so that a new
+/// setting is left out. Each volume in `mounts` becomes a new one, which stays empty if it is in `saved`.
+fn isolated(spec: Spec, mounts: &[MountPoint], saved: &[MountPoint]) -> Spec {
+    let new_volume = |old: &MountPoint| {
+        let no_copy = saved.iter().any(|it| it.name == old.name);
+        let subpath = spec.mounts.iter().find_map(|mount| match &mount.source {
+            MountSource::Volume { subpath, .. } if no_copy && mount.destination == old.destination => {
+                Some(subpath.clone())
+            }
+            _ => None,
+        });
+        let (name, driver, options, labels) = Default::default();
+        let subpath = subpath.unwrap_or_default();
+        ContainerMount {
+            destination: old.destination.clone(),
+            source: MountSource::Volume { name, driver, options, labels, no_copy, subpath, anonymous: true },
+            rw: old.rw,
+            mode: String::new(),
+            propagation: Default::default(),
+            hidden: false,
+        }
+    };
+    let is_private = |mount: &&ContainerMount| {
+        matches!(mount.source, MountSource::Tmpfs { .. } | MountSource::Image { .. })
+    };
+    let volumes = mounts.iter().filter(|mount| mount.r#type == "volume").map(new_volume);
+    let mounts = spec.mounts.iter().filter(is_private).cloned().chain(volumes).collect();
+    let Resources { memory, memory_swap, nano_cpus, cpu_shares, pids_limit, ulimits, .. } = spec.resources;
+    Spec {
+        image: spec.image,
+        // The labels would give the copy routes, and make it a part of its application.
+        program: ProcessConfig { labels: Default::default(), ..spec.program },
+        network: NetworkMode::None,
+        hosts: vec![(spec.hostname.clone(), HostAddress::Address(Ipv4Addr::LOCALHOST.into()))],
+        hostname: spec.hostname,
+        tty: spec.tty,
+        open_stdin: spec.open_stdin,
+        mounts,
+        shm_size: spec.shm_size,
+        security: Security { privileged: false, ..spec.security },
+        groups: spec.groups,
+        resources: Resources {
+            memory,
+            memory_swap,
+            nano_cpus,
+            cpu_shares,
+            pids_limit,
+            ulimits,
+            ..Resources::default()
+        },
+        runtime: spec.runtime,
+        init: spec.init,
+        users: spec.users,
+        ..Spec::default()
+    }
+}

@@ -1,0 +1,177 @@
+//! The steps of backups, checks and verifications, and what they record in the service's history.
+
+use super::build::{Steps, any, in_order};
+use crate::backup::{edit, history, settings, volumes};
+use crate::draft::Draft;
+use crate::member;
+use crate::plan_spec::{BackupSpec, CHECK};
+use crate::state::State;
+use gantry_model::backup::{BackupRef, DUMP, replica_source};
+use gantry_model::plan::{
+    Action, BackupSource, OperationKind, Plan, PlanState, Step, StepState, Verification,
+};
+use gantry_model::service::Service;
+use gantry_model::time::Time;
+use gantry_resources::backup_history::{BackupRecord, OriginState};
+
+/// After this many scheduled checks, all data has been read.
+const CHECK_PARTS: u32 = 14;
+/// How many expired backups a history lists while they cannot be deleted.
+const MAX_EXPIRED: usize = 500;
+
+/// Returns whether one snapshot covers all of a replica's data. Snapshots of several volumes would be taken
+/// at different times, so a database and its log would not match.
+fn can_snapshot(service: &Service) -> bool {
+    let mounts = service.spec.task_template.mounts().iter();
+    let volumes: Vec<_> = mounts.filter(|mount| mount.is_node_bound() && !mount.read_only).collect();
+    matches!(volumes[..], [one] if one.supports_snapshots()) && service.anonymous_volumes.is_empty()
+}
+
+/// Returns the steps of a backup.
+pub fn steps(state: &State, service: &Service, spec: &BackupSpec, now: Time) -> Vec<Step> {
+    let id = now.timestamp().strftime("%Y%m%dT%H%M%SZ").to_string();
+    let backup = Action::Execute(OperationKind::Backup(BackupSource {
+        id: id.clone(),
+        command: spec.command.clone(),
+    }));
+    let (one, mut steps) = (any(state, service).unwrap_or_default(), Steps::new(service));
+    if history(state, service).is_none_or(|history| history.state == OriginState::New) {
+        steps.for_each("prepare", [one], &Action::Execute(OperationKind::FindBackups));
+    }
+    if spec.command.is_some() || one == 0 {
+        steps.for_replica("back up", one, [Action::Wait, backup]);
+    } else if can_snapshot(service) {
+        for slot in in_order(state, service) {
+            let backup = Action::Execute(OperationKind::BackupSnapshot(id.clone()));
+            steps.for_replica("back up", slot, [Action::Wait, backup]);
+        }
+    } else {
+        for slot in in_order(state, service) {
+            // The preload also shows that the repository works before the replica is stopped.
+            let preload = Action::Execute(OperationKind::Preload);
+            let actions =
+                [Action::Wait, preload, Action::Stop, backup.clone(), Action::Start(None), Action::Wait];
+            steps.for_replica("back up", slot, actions);
+        }
+    }
+    steps.for_each("prune", [one], &Action::Execute(OperationKind::Prune(Vec::new())));
+    steps.all
+}
+
+/// Returns the step of a check. One that a user has asked for reads all data.
+pub fn check_steps(state: &State, service: &Service, is_scheduled: bool) -> Vec<Step> {
+    let part = history(state, service).map_or(0, |history| history.checks) % CHECK_PARTS + 1;
+    let failed = service.plan(CHECK).filter(|plan| plan.state == PlanState::Failed);
+    let action = match failed.and_then(|plan| plan.steps.first()) {
+        _ if !is_scheduled => Action::Execute(OperationKind::Check(1, 1)),
+        // Reading another part would resolve the alert while the damage remains.
+        Some(step) => step.action.clone(),
+        None => Action::Execute(OperationKind::Check(part, CHECK_PARTS)),
+    };
+    let mut steps = Steps::new(service);
+    steps.for_each("check", [any(state, service).unwrap_or_default()], &action);
+    steps.all
+}
+
+/// Returns the steps that verify each part of a backup.
+pub fn verify_steps(state: &State, service: &Service, backup: BackupRef) -> Vec<Step> {
+    let spec = settings(state, service).cloned().unwrap_or_default();
+    let one = any(state, service).unwrap_or_default();
+    let slots = if spec.command.is_some() || one == 0 { [one].into() } else { member::slots(state, service) };
+    let verification =
+        Verification { backup, restore_command: spec.restore_command, command: spec.verify_command };
+    let mut steps = Steps::new(service);
+    steps.for_each("verify", slots, &Action::Execute(OperationKind::Verify(verification)));
+    steps.all
+}
+
+/// Returns the ID of the backup that an operation saves a part of, and whether it is a dump.
+fn saved(kind: &OperationKind) -> Option<(&String, bool)> {
+    match kind {
+        OperationKind::Backup(source) => Some((&source.id, source.command.is_some())),
+        OperationKind::BackupSnapshot(id) => Some((id, false)),
+        _ => None,
+    }
+}
+
+/// Records that an operation of `plan` begins, and fills in what it needs from the history.
+pub fn begin(draft: &mut Draft<'_>, service: &Service, plan: &Plan, kind: &mut OperationKind) {
+    let Some(spec) = settings(&draft.state, service).cloned() else { return };
+    if let Some((id, is_dump)) = saved(kind) {
+        let time = plan.started_at.unwrap_or(draft.now);
+        let record =
+            BackupRecord { id: id.clone(), time, is_dump, bytes: 0, is_complete: false, shrunk_from: None };
+        return edit(draft, service, |history| {
+            let expired = history.expired(&spec.retention);
+            history.backups.retain(|it| expired.len() < MAX_EXPIRED || it.id != expired[0]);
+            if history.backups.last().is_none_or(|last| last.id != record.id) {
+                history.backups.push(record);
+            }
+        });
+    }
+    match kind {
+        // Even a preload needs an origin.
+        OperationKind::FindBackups | OperationKind::Preload => edit(draft, service, |_| ()),
+        OperationKind::Prune(expired) => *expired = conclude(draft, service, plan, &spec),
+        _ => {}
+    }
+}
+
+/// Records the result of the backup that `plan` has taken. Returns what to delete.
+fn conclude(draft: &mut Draft<'_>, service: &Service, plan: &Plan, spec: &BackupSpec) -> Vec<String> {
+    let parts = Vec::from_iter(plan.steps.iter().filter_map(|step| match &step.action {
+        Action::Execute(kind) => Some((step, saved(kind)?)),
+        _ => None,
+    }));
+    // restic saves a snapshot even if it could not read every file, and the node may not be able to delete
+    // it.
+    let failed = parts.iter().filter(|(step, _)| step.state != StepState::Complete);
+    let mut unwanted = Vec::from_iter(failed.map(|(step, (id, is_dump))| match is_dump {
+        true => format!("{id}/{DUMP}"),
+        false => format!("{id}/{}", replica_source(step.slot)),
+    }));
+    let id = parts.first().filter(|_| unwanted.is_empty()).map(|(_, (id, _))| *id);
+    let volumes = volumes(&draft.state, service);
+    edit(draft, service, |history| {
+        if let Some((new, earlier)) = history.backups.split_last_mut().filter(|(new, _)| Some(&new.id) == id)
+        {
+            let is_normal = |it: &&BackupRecord| it.is_complete && it.shrunk_from.is_none();
+            let normal = earlier.iter().rfind(is_normal).filter(|it| it.is_dump == new.is_dump);
+            let least = |bytes: u64| u128::from(bytes) * u128::from(100 - spec.max_shrink) / 100;
+            new.shrunk_from = normal.map(|it| it.bytes).filter(|bytes| u128::from(new.bytes) < least(*bytes));
+            (new.is_complete, history.volumes) = (true, volumes);
+        }
+        unwanted.extend(history.expired(&spec.retention));
+    });
+    unwanted
+}
+
+/// Records that an operation has succeeded, and what it has counted.
+pub fn end(draft: &mut Draft<'_>, service: &Service, kind: &OperationKind, count: u64) {
+    match (kind, saved(kind)) {
+        (_, Some((id, _))) => edit(draft, service, |history| {
+            let record = history.backups.iter_mut().find(|backup| backup.id == *id);
+            record.into_iter().for_each(|backup| backup.bytes = backup.bytes.max(count));
+        }),
+        (OperationKind::FindBackups, _) => edit(draft, service, |history| {
+            history.state = if count == 0 { OriginState::Active } else { OriginState::Replaced };
+        }),
+        (OperationKind::Prune(ids), _) => {
+            edit(draft, service, |history| history.backups.retain(|it| !ids.contains(&it.id)));
+        }
+        (OperationKind::Check(..), _) => {
+            edit(draft, service, |history| history.checks = history.checks.wrapping_add(1));
+        }
+        // The volumes keep their IDs, and no other member has the data.
+        (OperationKind::ClearVolumes, _)
+            if service.members.len() == 1 && history(&draft.state, service).is_some() =>
+        {
+            edit(draft, service, |history| {
+                if history.state == OriginState::Active && !history.backups.is_empty() {
+                    history.state = OriginState::Replaced;
+                }
+            });
+        }
+        _ => {}
+    }
+}

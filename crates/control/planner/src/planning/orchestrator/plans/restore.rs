@@ -1,0 +1,137 @@
+//! The steps of a restore, and those that undo it.
+
+use super::build::{Steps, any};
+use crate::backup::{edit, volumes};
+use crate::draft::Draft;
+use crate::index::is_live;
+use crate::member;
+use crate::plan_spec::{BackupSpec, RESTORE};
+use crate::state::State;
+use gantry_model::backup::BackupRef;
+use gantry_model::member::StartReason;
+use gantry_model::plan::{Action, OperationKind, Plan, PlanState, Step, StepState};
+use gantry_model::service::Service;
+use gantry_model::task::TaskState;
+use gantry_model::time::Time;
+use gantry_resources::backup_history::OriginState;
+
+/// The phase that returns a service to its previous data.
+const UNDO: &str = "undo";
+
+/// Returns the steps that restore a backup. No running replica stops until all parts have been verified.
+pub fn steps(state: &State, service: &Service, spec: &BackupSpec, backup: BackupRef, now: Time) -> Vec<Step> {
+    let (mut steps, id) = (Steps::new(service), now.timestamp().strftime("%Y%m%dT%H%M%SZ-%3f").to_string());
+    if let Some(command) = spec.restore_command.clone() {
+        let load = Action::Execute(OperationKind::Load { backup, command, restore: id });
+        steps.for_replica("restore", any(state, service).unwrap_or_default(), [load, Action::Wait]);
+        return steps.all;
+    }
+    let slots = member::slots(state, service);
+    // A download needs a container that identifies the volumes, and holding a replica creates one.
+    let is_down = |slot: &u64| {
+        let mut tasks =
+            state.tasks_of_service(&service.id).filter(|task| task.slot == *slot && is_live(task));
+        !tasks.any(|task| task.status.state >= TaskState::Starting && !task.is_stopped_by_user())
+    };
+    steps.for_each("prepare", slots.iter().copied().filter(is_down), &Action::ForceStop);
+    let mut add = |phase, action| steps.for_each(phase, slots.iter().copied(), &action);
+    add("download", Action::Execute(OperationKind::Download(backup, id.clone())));
+    add("stop", Action::ForceStop);
+    add("swap", Action::Execute(OperationKind::Swap(id)));
+    add("start", Action::Start(service.spec.is_stateful().then_some(StartReason::Restore)));
+    add("wait", Action::Wait);
+    steps.all
+}
+
+/// Returns whether a plan is a restore that is being undone, or has been.
+pub fn is_undone(plan: &Plan) -> bool {
+    plan.name == RESTORE && plan.steps.last().is_some_and(|step| step.phase == UNDO)
+}
+
+fn download_id(plan: &Plan) -> Option<&String> {
+    plan.steps.iter().find_map(|step| match &step.action {
+        Action::Execute(OperationKind::Download(_, id)) => Some(id),
+        _ => None,
+    })
+}
+
+/// Ends the current step of a restore of volumes with `state`, and replaces the rest with steps that return
+/// to the previous data. Returns `false` for any other plan, and for one that is being undone.
+pub fn undo(plan: &mut Plan, is_stateful: bool, state: StepState) -> bool {
+    let id = download_id(plan).filter(|_| !is_undone(plan)).cloned();
+    let Some((id, current)) = id.zip(plan.current()) else { return false };
+    let slots = |steps: &[Step], is_wanted: fn(&OperationKind) -> bool| {
+        let found =
+            steps.iter().filter(|step| matches!(&step.action, Action::Execute(kind) if is_wanted(kind)));
+        Vec::from_iter(found.map(|step| step.slot))
+    };
+    let is_download = |kind: &OperationKind| matches!(kind, OperationKind::Download(..));
+    // A step that has failed or was canceled may still have had its effect.
+    let (all, begun) = (slots(&plan.steps, is_download), &plan.steps[..=current]);
+    let swapped = slots(begun, |kind| matches!(kind, OperationKind::Swap(_)));
+    let downloaded = slots(begun, is_download);
+    replace_rest(
+        plan,
+        current,
+        state,
+        [
+            (&swapped, Action::ForceStop),
+            (&swapped, Action::Execute(OperationKind::Revert(id.clone()))),
+            (&all, Action::Start((is_stateful && !swapped.is_empty()).then_some(StartReason::Restart))),
+            (&downloaded, Action::Execute(OperationKind::Discard(id))),
+        ],
+    );
+    true
+}
+
+/// Fails the step that loads a dump, and returns its replica to the copy that the step has made.
+pub fn undo_load(plan: &mut Plan, current: usize, restore: String) {
+    let slot = &vec![plan.steps[current].slot];
+    let actions = [Action::ForceStop, Action::Execute(OperationKind::Revert(restore)), Action::Start(None)];
+    replace_rest(plan, current, StepState::Failed, actions.map(|action| (slot, action)));
+}
+
+fn replace_rest<'s>(
+    plan: &mut Plan,
+    current: usize,
+    state: StepState,
+    rest: impl IntoIterator<Item = (&'s Vec<u64>, Action)>,
+) {
+    plan.steps[current..].iter_mut().for_each(|step| step.state = StepState::Skipped);
+    plan.steps[current].state = state;
+    for (slots, action) in rest {
+        let step = |slot: &u64| Step {
+            phase: UNDO.into(),
+            slot: *slot,
+            action: action.clone(),
+            state: StepState::Pending,
+        };
+        plan.steps.extend(slots.iter().map(step));
+    }
+    (plan.state, plan.failures, plan.step_started_at, plan.task_id) = (PlanState::Running, 0, None, None);
+}
+
+/// Ends a restore that has been undone.
+pub fn finish_undo(plan: &mut Plan) {
+    if plan.has_failed_step() {
+        plan.state = PlanState::Failed;
+    } else {
+        (plan.state, plan.message) = (PlanState::Canceled, "canceled by a user".to_owned());
+    }
+    let mut reverts =
+        plan.steps.iter().filter(|it| matches!(it.action, Action::Execute(OperationKind::Revert(_))));
+    if reverts.all(|step| step.state == StepState::Complete) {
+        plan.message = format!("{}. The service has its previous data", plan.message.trim_end_matches('.'));
+    }
+}
+
+/// Records that a service has the data of a backup, so that its backups continue.
+pub fn record(draft: &mut Draft<'_>, service: &Service) {
+    let volumes = volumes(&draft.state, service);
+    edit(draft, service, |history| {
+        history.volumes = volumes;
+        if history.state != OriginState::Recovered {
+            history.state = OriginState::Active;
+        }
+    });
+}

@@ -1,0 +1,306 @@
+//! Decides which data is backed up, and which backup is restored (docs/guides/backup-restore.md).
+//!
+//! An *origin* is one continuous history of a service's data in one cluster. Backups pause when the service
+//! gets other data, so that an empty database never becomes the latest backup or expires a good one.
+
+use crate::change::Change;
+use crate::draft::Draft;
+use crate::error::ValidationError;
+use crate::plan_spec::{BACKUP, BackupSpec, CHECK, VERIFY};
+use crate::state::State;
+use crate::{member, volume};
+use gantry_model::backup::{
+    BackupCoverage, BackupHealth, BackupRef, BackupView, DUMP, Repository, replica_source,
+};
+use gantry_model::container::Mount;
+use gantry_model::node::NodeRole;
+use gantry_model::plan::{OperationKind, PlanState};
+use gantry_model::service::Service;
+use gantry_model::task::Task;
+use gantry_resources::backup_config::{BackupConfig, BackupStatus, NAME, repository_path};
+use gantry_resources::backup_history::{BackupHistory, OriginState};
+use gantry_resources::volume::Volume;
+use gantry_resources::{RawResource, Resource, from_value};
+use jiff::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the settings of a service that has backups.
+pub(crate) fn settings<'s>(state: &'s State, service: &Service) -> Option<&'s BackupSpec> {
+    state.settings(&service.id).valid_plans()?.backup()
+}
+
+/// Returns the destination that the cluster backs up to.
+pub(crate) fn destination(state: &State) -> Option<&BackupConfig> {
+    Some(state.resources().get::<BackupConfig>(NAME)?.spec)
+}
+
+/// Returns a service's history, which begins with its first backup or restore.
+pub fn history<'s>(state: &'s State, service: &Service) -> Option<&'s BackupHistory> {
+    Some(state.resources().get::<BackupHistory>(&repository_path(&service.spec))?.spec)
+}
+
+/// Returns the latest complete backup of a service's current origin.
+pub(crate) fn latest(state: &State, service: &Service) -> Option<BackupRef> {
+    let history = history(state, service)?;
+    let (origin, id) = (history.origin.clone(), history.latest()?.id.clone());
+    Some(BackupRef { destination: NAME.to_owned(), repository: repository_path(&service.spec), origin, id })
+}
+
+/// Changes a service's history, and creates it if necessary.
+pub(crate) fn edit(draft: &mut Draft<'_>, service: &Service, change: impl FnOnce(&mut BackupHistory)) {
+    let name = repository_path(&service.spec);
+    let old = draft.state.resources().get::<BackupHistory>(&name);
+    let mut new = old.as_ref().map(|old| old.spec.clone()).unwrap_or_default();
+    change(&mut new);
+    if new.origin.is_empty() {
+        new.origin = draft.ids.resource().as_str().chars().take(12).collect();
+    }
+    let mut resource = RawResource::new(BackupHistory::KIND, &name, &new);
+    match old {
+        Some(old) if *old.spec == new => return,
+        Some(old) => resource.metadata = old.metadata.clone(),
+        None => resource.metadata.id = draft.ids.resource(),
+    }
+    draft.put_resource(resource);
+}
+
+fn data_ids(state: &State, service: &Service, slots: impl IntoIterator<Item = u64>) -> Vec<Option<String>> {
+    // Only a dump can come from a host path.
+    let is_dump = settings(state, service).is_some_and(|spec| spec.command.is_some());
+    slots.into_iter().flat_map(|slot| volume::data_ids(state, service, slot, is_dump)).collect()
+}
+
+/// Returns the IDs of the volumes that have a service's data now.
+pub(crate) fn volumes(state: &State, service: &Service) -> BTreeSet<String> {
+    data_ids(state, service, member::slots(state, service)).into_iter().flatten().collect()
+}
+
+/// Returns whether other volumes have taken the place of those that were backed up. A member of a stateful
+/// service gets its data from the members that have kept theirs.
+fn is_replaced(state: &State, service: &Service, history: &BackupHistory) -> bool {
+    let is_known = |id: &Option<String>| id.as_ref().is_some_and(|id| history.volumes.contains(id));
+    let current = data_ids(state, service, member::slots(state, service));
+    let kept = BTreeSet::from_iter(current.iter().filter(|id| is_known(id))).len();
+    let has_peer = service.members.len() > 1 && kept > 0;
+    kept < history.volumes.len() && !current.iter().all(is_known) && !has_peer
+}
+
+/// Adds the new volumes of ready replicas to a service's history, unless they have replaced its data.
+pub(crate) fn follow_volumes(draft: &mut Draft<'_>, service: &Service) {
+    let state = &draft.state;
+    let Some(history) = history(state, service).filter(|it| !is_replaced(state, service, it)) else { return };
+    let mut new = data_ids(state, service, member::ready(state, service).into_keys());
+    new.retain(|id| id.as_ref().is_some_and(|id| !history.volumes.contains(id)));
+    if !new.is_empty() {
+        let kept = &volumes(state, service) & &history.volumes;
+        edit(draft, service, |history| history.volumes = new.into_iter().flatten().chain(kept).collect());
+    }
+}
+
+/// Returns the histories that change when a move replaces the stored volume records with `records`. The data
+/// is the same, although it gets new IDs.
+pub(crate) fn follow_move(state: &State, records: &[RawResource]) -> Vec<RawResource> {
+    let ids = |new: &RawResource| {
+        let old = state.resources().get::<Volume>(&new.metadata.name)?.spec;
+        Some((&old.id, from_value::<Volume>(&new.spec).ok()?.id))
+    };
+    let ids = BTreeMap::from_iter(records.iter().filter_map(ids));
+    let all = state.resources().all::<BackupHistory>();
+    let moved = all.filter(|it| it.spec.volumes.iter().any(|id| ids.contains_key(id))).map(|it| {
+        let volumes = it.spec.volumes.iter().map(|id| ids.get(id).unwrap_or(id).clone()).collect();
+        with_spec(it.raw, &BackupHistory { volumes, ..it.spec.clone() })
+    });
+    moved.collect()
+}
+
+/// Returns why a service's backups are paused until a user restores one or confirms the data.
+pub fn pause_reason(state: &State, service: &Service) -> Option<&'static str> {
+    let history = settings(state, service).and_then(|_| history(state, service))?;
+    match history.state {
+        OriginState::Recovered => {
+            Some("the cluster was restored on a new machine, and the old one may still run")
+        }
+        OriginState::Replaced => Some("its repository has backups of data that the service does not have"),
+        OriginState::New | OriginState::Active => is_replaced(state, service, history)
+            .then_some("new volumes have replaced the ones that were backed up"),
+    }
+}
+
+/// Returns the commands that end a pause.
+pub fn pause_remedy(state: &State, service: &Service) -> String {
+    let name = &service.spec.name;
+    let confirm = format!("To back up the current data from now on, run `gantry backup confirm {name}`");
+    match history(state, service).map(|history| history.state) {
+        Some(OriginState::Recovered) => confirm,
+        _ => format!("To get the old data back, run `gantry backup restore {name}`. {confirm}"),
+    }
+}
+
+/// Returns why no backup of a service can be taken now.
+pub(crate) fn obstacle(state: &State, service: &Service) -> Option<String> {
+    if destination(state).is_some_and(|it| it.read_only) {
+        return Some("the backup destination is read-only".to_owned());
+    }
+    let reason = pause_reason(state, service)?;
+    Some(format!("backups are paused, because {reason}. {}", pause_remedy(state, service)))
+}
+
+/// Returns the change that confirms a service's current data.
+pub(crate) fn confirm(state: &State, service: &Service) -> Result<Change, ValidationError> {
+    let is_paused = pause_reason(state, service).is_some();
+    let stored = state.resources().get::<BackupHistory>(&repository_path(&service.spec));
+    let has_shrunk = |history: &BackupHistory| history.latest().is_some_and(|it| it.shrunk_from.is_some());
+    let Some(stored) = stored.filter(|it| is_paused || has_shrunk(it.spec)) else {
+        return Err(ValidationError::Precondition(format!(
+            "there is nothing to confirm: the backups of service {} are not paused and have not shrunk",
+            service.spec.name
+        )));
+    };
+    let mut history = stored.spec.clone();
+    history.backups.iter_mut().for_each(|backup| backup.shrunk_from = None);
+    if is_paused {
+        // The planner chooses the new origin. The backups of the old one never expire.
+        history = BackupHistory {
+            state: OriginState::Active,
+            volumes: volumes(state, service),
+            ..Default::default()
+        };
+    }
+    Ok(Change::replace(with_spec(stored.raw, &history).into()))
+}
+
+fn with_spec(stored: &RawResource, history: &BackupHistory) -> RawResource {
+    let resource = RawResource::new(BackupHistory::KIND, &stored.metadata.name, history);
+    RawResource { metadata: stored.metadata.clone(), ..resource }
+}
+
+/// Returns the changes for a cluster that is restored on a new machine. It may be a drill, which must not
+/// expire the backups of the original. So those of its services pause, and those of its state get a new
+/// origin.
+pub fn after_recovery(state: &State, now: Timestamp) -> Vec<Change> {
+    let paused = |old: &BackupHistory| BackupHistory { state: OriginState::Recovered, ..old.clone() };
+    let histories = state.resources().all::<BackupHistory>().map(|it| with_spec(it.raw, &paused(it.spec)));
+    let status =
+        BackupStatus { origin: now.strftime("%Y%m%dT%H%M%SZ").to_string(), ..BackupStatus::default() };
+    let configs = state.resources().all::<BackupConfig>().map(|it| it.raw.with_status(&status));
+    histories.chain(configs).map(|resource| Change::force(resource.into())).collect()
+}
+
+/// Returns the repository that a task's operation uses, with the credentials that its node may have.
+pub(crate) fn repository(state: &State, task: &Task, kind: &OperationKind) -> Option<Repository> {
+    if let Some(backup) = kind.restored() {
+        let config = state.resources().get::<BackupConfig>(&backup.destination)?.spec;
+        return Some(config.repository(backup.repository.clone()));
+    }
+    let (config, service) = (destination(state)?, state.service(&task.service_id)?);
+    let repository = Repository {
+        cluster: state.cluster()?.cluster.id.to_string(),
+        origin: history(state, service).map(|history| history.origin.clone()).unwrap_or_default(),
+        ..config.repository(repository_path(&service.spec))
+    };
+    let is_manager = state.node(&task.node_id).is_some_and(|node| node.spec.role == NodeRole::Manager);
+    Some(if is_manager && matches!(kind, OperationKind::Prune(_)) {
+        config.for_manager(repository)
+    } else {
+        repository
+    })
+}
+
+/// Marks the backups that have the origin of `history`, and those that have everything that a restore of
+/// `service` needs. A failed or canceled backup may lack some replicas.
+pub fn mark(state: &State, service: &Service, history: Option<&BackupHistory>, backups: &mut [BackupView]) {
+    let needed: Vec<String> = match settings(state, service).is_some_and(|spec| spec.command.is_some()) {
+        true => vec![DUMP.to_owned()],
+        false => member::slots(state, service).into_iter().map(replica_source).collect(),
+    };
+    let part =
+        |backup: &BackupView, source: &String| (backup.origin.clone(), backup.id.clone(), source.clone());
+    let parts = BTreeSet::from_iter(backups.iter().map(|it| part(it, &it.source)));
+    for backup in backups {
+        backup.is_current = history.is_some_and(|it| it.origin == backup.origin && !it.origin.is_empty());
+        let own = history.filter(|_| backup.is_current);
+        let record = own.and_then(|history| history.backups.iter().find(|it| it.id == backup.id));
+        // A restored history ends at the time of the cluster state.
+        backup.is_unknown = record.is_none() && own.is_some_and(|it| it.state != OriginState::Recovered);
+        backup.complete = needed.iter().all(|source| parts.contains(&part(backup, source)));
+    }
+}
+
+/// Chooses the backup to restore among those that [`mark`] has marked.
+///
+/// # Errors
+///
+/// Fails if no complete backup matches, if the origin is ambiguous, or if the latest backup has shrunk.
+pub fn choose(
+    mut backups: Vec<BackupView>,
+    history: Option<&BackupHistory>,
+    id: Option<&str>,
+    origin: Option<&str>,
+) -> Result<BackupView, ValidationError> {
+    let refuse = |reason: String| Err(ValidationError::Precondition(reason));
+    backups.retain(|it| id.is_none_or(|id| it.id == id) && origin.is_none_or(|origin| it.origin == origin));
+    if backups.iter().any(|backup| backup.is_current) {
+        // A backup that has failed may have all of its parts, and yet lack files.
+        let failed = BTreeSet::from_iter(
+            history.iter().flat_map(|it| &it.backups).filter(|it| !it.is_complete).map(|it| &it.id),
+        );
+        let is_good = |backup: &BackupView| !backup.is_unknown && !failed.contains(&backup.id);
+        backups.retain(|backup| backup.is_current && (id.is_some() || is_good(backup)));
+    }
+    let origins = Vec::from_iter(BTreeSet::from_iter(backups.iter().map(|it| it.origin.as_str())));
+    if origins.len() > 1 {
+        return refuse(format!(
+            "the backups have several origins. Choose one with --origin: {}",
+            origins.join(", ")
+        ));
+    }
+    let shrunk =
+        history.and_then(BackupHistory::latest).filter(|it| it.shrunk_from.is_some() && id.is_none());
+    match (backups.iter().rfind(|backup| backup.complete), id) {
+        (Some(backup), _) if backup.is_current && shrunk.is_some() => refuse(format!(
+            "the latest backup, {}, is much smaller than earlier ones. Name the backup to restore",
+            backup.id
+        )),
+        (Some(backup), _) => Ok(backup.clone()),
+        (None, Some(id)) if backups.is_empty() => refuse(format!("there is no backup {id}")),
+        (None, None) if backups.is_empty() => refuse("there is no backup".to_owned()),
+        (None, _) => refuse(
+            "the backup lacks some of the replicas, or was made with the other method: a dump instead of \
+             volumes, or the reverse"
+                .to_owned(),
+        ),
+    }
+}
+
+/// Returns the state of a service's backups, or `None` if it has neither data nor backups.
+pub fn coverage(state: &State, service: &Service) -> Option<BackupCoverage> {
+    let (spec, history) = (settings(state, service), history(state, service));
+    let data = Vec::from_iter(service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data()));
+    if spec.is_none() && data.is_empty() && service.anonymous_volumes.is_empty() {
+        return None;
+    }
+    let latest = history.and_then(BackupHistory::latest);
+    let has_failed = |name| service.plan(name).is_some_and(|plan| plan.state == PlanState::Failed);
+    let status = match latest {
+        _ if spec.is_none() => BackupHealth::Off,
+        _ if destination(state).is_some_and(|it| it.read_only) => BackupHealth::ReadOnly,
+        _ if pause_reason(state, service).is_some() => BackupHealth::Paused,
+        _ if has_failed(BACKUP) => BackupHealth::Failed,
+        _ if has_failed(CHECK) => BackupHealth::CheckFailed,
+        _ if has_failed(VERIFY) => BackupHealth::VerifyFailed,
+        None => BackupHealth::Pending,
+        Some(latest) if latest.shrunk_from.is_some() => BackupHealth::Shrunk,
+        Some(_) => BackupHealth::Ok,
+    };
+    let is_omitted = |mount: &&Mount| spec.is_some_and(|it| it.command.is_none()) && !mount.is_node_bound();
+    Some(BackupCoverage {
+        service_id: service.id.clone(),
+        service: service.spec.name.clone(),
+        status,
+        backed_up_at: latest.map(|backup| backup.time),
+        bytes: latest.map_or(0, |backup| backup.bytes),
+        checked_at: service.plan(CHECK).and_then(|plan| plan.succeeded_at),
+        verified_at: service.plan(VERIFY).and_then(|plan| plan.succeeded_at),
+        omitted: data.into_iter().filter(is_omitted).map(|mount| mount.source.clone()).collect(),
+    })
+}
