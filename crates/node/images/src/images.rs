@@ -314,7 +314,7 @@ impl Store {
     }
 
     /// Removes a reference, and deletes the image if that was its last reference (`docker rmi`). Follows
-    /// Docker's rules for images that containers use. Performs blocking I/O.
+    /// Docker's rules for images that containers use. The removal is durable. Performs blocking I/O.
     ///
     /// # Errors
     ///
@@ -338,6 +338,8 @@ impl Store {
             plan.delete_others(state);
             Ok::<_, Error>((plan.changes, (plan.removed, plan.deletes)))
         })?;
+        // The removal may be queued behind a new image, and a power cut must not bring the name back.
+        self.flush()?;
         if deleted {
             self.gc()?;
             let after = self.catalog.read();
@@ -381,6 +383,9 @@ impl Store {
                 pruned.removed.push(Removed::Deleted(id.to_string()));
                 Ok((forget_image(state, id), ()))
             })?;
+        }
+        if !pruned.removed.is_empty() {
+            self.flush()?;
         }
         self.gc()?;
         pruned.reclaimed += self.discard_partials()?;

@@ -109,6 +109,18 @@ fn steps_and_images_survive_the_process_at_once() {
 }
 
 #[test]
+fn a_removal_behind_an_unsynced_image_is_durable_when_it_returns() {
+    let (dir, store) = store();
+    // The image keeps another name, because garbage collection would flush too.
+    image(&store, vec![Archive::new().file("f", b"f").done()], Some("kept:1"));
+    store.tag("kept:1", &reference("old:1")).expect("tagged");
+    step(&store, "unsynced", None);
+    store.remove("old:1", false, &|_| Vec::new()).expect("removed");
+    assert_eq!(std::fs::metadata(dir.path().join("catalog.journal")).expect("the journal").len(), 0);
+    assert!(after(Crash::Machine, dir.path()).1.resolve("old:1").is_err());
+}
+
+#[test]
 fn a_crash_of_the_machine_leaves_whole_images_or_none() {
     let (dir, store) = store();
     let settled = image(&store, vec![Archive::new().file("f", b"f").done()], Some("settled:1"));
