@@ -40,7 +40,7 @@ const GUARDS: &[Guard] = &[
     guard("control/planner/src/storage/volume/pin.rs", "nodes_of_path", "BTreeSet::new()"),
     guard("spec/resources/src/volume.rs", "host_path_records", "Vec::new()"),
     guard("control/planner/src/views/usage.rs", "keep_records", "Vec::new()"),
-    guard("control/planner/src/storage/volume.rs", "with_present_ids", "None"),
+    guard("control/planner/src/storage/volume.rs", "with_present_ids", "None").by("a_restored_task_expects"),
     // A move leaves exactly one authoritative copy.
     guard("base/model/src/volume_move.rs", "holds_tasks", "false"),
     guard("control/planner/src/storage/volume_move.rs", "users", "Vec::new()"),

@@ -242,5 +242,7 @@ impl Model {
 #[test]
 fn no_sequence_of_operations_and_faults_loses_an_acknowledged_write() {
     let sequences = std::env::var("GANTRY_SEQUENCES").map_or(100, |count| count.parse().expect("a number"));
-    (0..sequences).for_each(|seed| Model::new(seed).run());
+    // Each of these has found a bug that occurs in fewer than one of a thousand sequences.
+    let known = [755, 1383, 2602, 4065, 5988, 8263, 9325, 9555];
+    known.into_iter().chain(0..sequences).for_each(|seed| Model::new(seed).run());
 }
