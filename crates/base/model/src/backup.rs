@@ -13,6 +13,9 @@ pub const LABEL: &str = "gantry.backup";
 /// The source of a backup that is a command's output.
 pub const DUMP: &str = "dump";
 
+/// The source of a backup of the host paths that a service only reads.
+pub const FILES: &str = "files";
+
 /// Returns the source of a backup of the volumes of the replica in `slot`.
 pub fn replica_source(slot: u64) -> String {
     format!("replica-{slot}")
@@ -88,7 +91,7 @@ pub struct BackupView {
     /// The backup's ID, which is the same for all replicas.
     #[serde(rename = "ID")]
     pub id: String,
-    /// What was backed up: `replica-N` or `dump`. This is the snapshot's host in restic.
+    /// What was backed up: `replica-N`, `dump` or `files`. This is the snapshot's host in restic.
     pub source: String,
     /// The ID of the data that was backed up. Retention and "latest" stay within one origin.
     pub origin: String,

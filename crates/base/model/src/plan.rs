@@ -35,6 +35,9 @@ pub struct Plan {
     /// What the current step is waiting for, or why the plan failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// What a user should know about the latest run, even if it has succeeded.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub warning: String,
     /// The steps, in order. Consecutive steps with the same `Phase` form a phase.
     pub steps: Vec<Step>,
     /// The slots of the replicas that must not start.
@@ -205,9 +208,12 @@ pub enum OperationKind {
     BackupSnapshot(String),
     /// Counts the backups of other origins.
     FindBackups,
-    /// Deletes backups of the current origin. An entry is `ID`, or `ID/SOURCE` for one part of a backup. The
-    /// leader chooses them when the step begins.
-    Prune(Vec<String>),
+    /// Backs up the host paths that the container only reads, as a part of the backup with this ID.
+    BackupFiles(String),
+    /// Restores those of the host paths that the container only reads that are missing or empty.
+    RestoreFiles(BackupRef),
+    /// Deletes backups of the current origin. The leader chooses them when the step begins.
+    Prune(Expired),
     /// Checks the repository, and reads part `.0` of `.1` of its data.
     Check(u32, u32),
     /// Downloads and verifies a backup of the volumes, for the restore with this ID.
@@ -230,6 +236,17 @@ pub enum OperationKind {
     },
     /// Restores a backup into an isolated copy of the container, and removes the copy again.
     Verify(Verification),
+}
+
+/// What to delete from a repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+#[schemars(rename = "ExpiredBackups")]
+pub struct Expired {
+    /// The IDs of whole backups.
+    pub backups: Vec<String>,
+    /// The ID and the source of each part of a backup that has failed.
+    pub parts: Vec<(String, String)>,
 }
 
 /// How to try a backup out.
@@ -294,6 +311,7 @@ impl OperationKind {
     /// Returns the backup that the operation restores.
     pub fn restored(&self) -> Option<&BackupRef> {
         if let Self::Download(backup, _)
+        | Self::RestoreFiles(backup)
         | Self::Load { backup, .. }
         | Self::Verify(Verification { backup, .. }) = self
         {
@@ -321,6 +339,8 @@ impl std::fmt::Display for Action {
             Self::Execute(OperationKind::ClearVolumes) => "clear-volumes",
             Self::Execute(OperationKind::Preload) => "preload",
             Self::Execute(OperationKind::Backup(_) | OperationKind::BackupSnapshot(_)) => "back-up",
+            Self::Execute(OperationKind::BackupFiles(_)) => "back-up-files",
+            Self::Execute(OperationKind::RestoreFiles(_)) => "restore-files",
             Self::Execute(OperationKind::Prune(_)) => "prune",
             Self::Execute(OperationKind::FindBackups) => "find-backups",
             Self::Execute(OperationKind::Check(..)) => "check",
@@ -342,6 +362,9 @@ pub struct Operation {
     pub host: TaskId,
     /// What to do.
     pub kind: OperationKind,
+    /// The sources of the bind mounts that the operation works on, besides the volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_paths: Vec<String>,
     /// Additional environment variables of a command, as `KEY=VALUE`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,

@@ -74,14 +74,7 @@ impl<'a> InitContainers<'a> {
         let failed = |source| Failure::Init { index, source };
         let id = match self.find(index) {
             Some(id) => id,
-            None => {
-                let (engine, creating) = (self.engine.clone(), Arc::clone(self.creating).lock_owned().await);
-                let create = async move {
-                    let _creating = creating;
-                    engine.containers.create(request).await
-                };
-                gantry_task::spawn(create).await?.map_err(failed)?.id
-            }
+            None => create(self.engine, self.creating, request).await?.map_err(failed)?,
         };
         let id = id.as_str();
         if containers.get(id).map_err(failed)?.state.status == ContainerStatus::Created {
@@ -149,6 +142,20 @@ impl<'a> InitContainers<'a> {
         }
         request
     }
+}
+
+/// Creates a container, even if the caller is canceled meanwhile. Whoever removes it must lock `creating`.
+pub(crate) async fn create(
+    engine: &Engine,
+    creating: &Arc<tokio::sync::Mutex<()>>,
+    request: CreateRequest,
+) -> Result<gantry_engine::Result<ContainerId>, tokio::task::JoinError> {
+    let (engine, creating) = (engine.clone(), Arc::clone(creating).lock_owned().await);
+    gantry_task::spawn(async move {
+        let _creating = creating;
+        engine.containers.create(request).await.map(|created| created.id)
+    })
+    .await
 }
 
 /// Returns the end of a container's log, or an empty string if the log driver cannot read it.

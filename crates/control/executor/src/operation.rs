@@ -1,5 +1,6 @@
 //! Runs a step of a plan: a command in a replica's container, or a backup or restore of its volumes.
 
+mod host_path;
 mod verify;
 
 use crate::find;
@@ -7,12 +8,18 @@ use crate::hooks::OUTPUT_TAIL_BYTES;
 use crate::restic::{INCOMPLETE, Restic, ResticError, Snapshot, backup_tag};
 use futures_util::StreamExt;
 use gantry_cluster::executor::{Adopted, TaskContext, TaskController, TaskError, TaskExit, async_trait};
-use gantry_engine::{Attachment, ContainerView, Engine, ExecSpec, ExecStart, MountPoint, StdStream};
-use gantry_model::backup::{BackupRef, DUMP, replica_source};
-use gantry_model::error::chain;
+use gantry_engine::{
+    Attachment, ContainerView, Engine, ExecSpec, ExecStart, MountPoint, Paused, StdStream, VolumeCopy,
+};
+use gantry_model::backup::{BackupRef, DUMP, FILES, replica_source};
+use gantry_model::container::{ContainerStatus, check_volume_name, clean_path};
+use gantry_model::digest::Digest;
 use gantry_model::id::ExecId;
 use gantry_model::plan::{BackupSource, Operation, OperationKind};
 use gantry_model::task::TaskContainerStatus;
+use gantry_model::task_volume::is_data_path;
+use gantry_resources::application::LABEL_STACK;
+use host_path::HostPath;
 use std::fs::File;
 use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
@@ -44,13 +51,21 @@ enum StepError {
     NoContainer,
     #[error("the cluster has no backup destination. Run `gantry backup init`")]
     NoRepository,
-    #[error("the container has no writable local volume. Mount one, or set backup.command")]
+    #[error(
+        "the container has no writable local volume or bind mount to back up. Mount one, or set backup.command"
+    )]
     NoVolumes,
-    #[error("container {container} is writing to volume {volume}. Stop it, or set backup.command")]
-    Written { volume: String, container: String },
+    #[error("container {container} is writing to {data}. Stop it first")]
+    Written { data: String, container: String },
+    #[error("cannot replace {path}: it is mounted. First stop container {container}")]
+    Mounted { path: String, container: String },
+    #[error("failed to {operation} {path}")]
+    HostPath { operation: &'static str, path: String, source: io::Error },
+    #[error("the bind mount {path} contains {inner}. Leave it out with backup.exclude-binds")]
+    Contains { path: String, inner: String },
     #[error("no backup {id} of {subject} exists in {url}. See `gantry backup ls`")]
     NoBackup { id: String, subject: String, url: String },
-    #[error("the backup has no volume for {0}")]
+    #[error("the backup has no data for {0}")]
     NoVolumeInBackup(String),
     #[error("the command exited with code {code}{}{output}", if output.is_empty() { "" } else { ": " })]
     Exit { code: i32, output: String },
@@ -58,8 +73,6 @@ enum StepError {
         "the backup does not fit in the {0} MiB that are free beside the current data. Free some disk space"
     )]
     NoSpace(u64),
-    #[error("the disk has too little room for a copy of the volumes")]
-    NoRoomForCopy,
     #[error(transparent)]
     Transfer(#[from] gantry_engine::TransferError),
     #[error("the copy has exited with code {code}: {output}")]
@@ -164,50 +177,62 @@ impl OperationController {
             OperationKind::Backup(BackupSource { id, command: Some(command) }) => {
                 self.back_up_dump(id, command).await.map(report)
             }
-            OperationKind::Prune(unwanted) => {
+            OperationKind::BackupFiles(id) => {
+                let (restic, mounts) = (self.restic()?, self.bind_mounts()?);
+                restic.open().await?;
+                self.back_up(&mounts, FILES, Some(id), false).await.map(report)
+            }
+            OperationKind::RestoreFiles(backup) => {
+                let (mut mounts, id) = (self.bind_mounts()?, self.context.task.id.as_str());
+                mounts.retain(|mount| HostPath::resolve(&mount.source).is_ok_and(|path| path.is_vacant()));
+                if !mounts.is_empty() {
+                    self.download(backup, FILES.to_owned(), &mounts, id).await?;
+                }
+                for_each_path(&mounts, "restore", id, |path, id| {
+                    path.swap(id).and_then(|()| path.discard(id))
+                })
+                .await
+            }
+            OperationKind::Prune(expired) => {
                 let restic = self.restic()?;
                 restic.open().await?;
-                let is_unwanted = |it: &Snapshot| match it.backup() {
+                let is_unwanted = |it: &Snapshot| match it.backup().map(str::to_owned) {
                     Some(id) => {
-                        unwanted.iter().any(|one| one == id || *one == format!("{id}/{}", it.hostname))
+                        expired.backups.contains(&id) || expired.parts.contains(&(id, it.hostname.clone()))
                     }
                     None => it.hostname.starts_with("preload-"),
                 };
                 Ok(restic.forget(true, is_unwanted).await?)
             }
-            OperationKind::Check(part, parts) => {
-                let restic = self.restic()?;
-                restic.open().await?;
-                Ok(restic.check_data(*part, *parts).await?)
-            }
+            OperationKind::Check(part, parts) => Ok(self.restic()?.check_data(*part, *parts).await?),
             OperationKind::Download(backup, restore) => {
-                self.download(backup, &self.volumes().await?, restore).await
+                let replica = replica_source(self.context.task.slot);
+                self.download(backup, replica, &self.data().await?, restore).await
             }
             OperationKind::Swap(restore) => {
-                for volume in self.volumes().await? {
+                let data = self.data().await?;
+                self.check_unmounted(&data)?;
+                for volume in data.iter().filter(|mount| !is_bind(mount)) {
                     log_replaced(&volume.name, self.engine.volumes.swap(&volume.name, restore).await?);
                 }
-                Ok(())
+                for_each_path(&data, "replace", restore, HostPath::swap).await
             }
             OperationKind::Revert(restore) => {
-                for volume in self.volumes().await? {
+                let data = self.data().await?;
+                for volume in data.iter().filter(|mount| !is_bind(mount)) {
                     self.engine.volumes.revert(&volume.name, restore).await?;
                 }
-                Ok(())
+                for_each_path(&data, "revert", restore, HostPath::revert).await
             }
             OperationKind::Discard(restore) => {
                 self.engine.volumes.discard_staged(restore);
-                Ok(())
+                // The container may be gone.
+                let mounts = Vec::from_iter(self.operation.host_paths.iter().map(|path| bind_mount(path)));
+                for_each_path(&mounts, "clean up beside", restore, HostPath::discard).await
             }
             OperationKind::Load { backup, command, restore } => {
                 let dump = self.download_dump(backup).await?;
-                match self.copy_aside(&dump, restore).await {
-                    Ok(()) => report(1),
-                    // A database may need its dump most when its disk is full.
-                    Err(error) => {
-                        tracing::warn!(error = chain(&error), "loading a dump without a copy of the data")
-                    }
-                }
+                report(self.copy_aside(&dump, restore).await?.into());
                 self.load(&self.container()?, dump, command).await
             }
             OperationKind::Verify(verification) => Box::pin(self.verify(verification)).await,
@@ -234,6 +259,22 @@ impl OperationController {
             }
         }
         Ok(volumes)
+    }
+
+    /// Returns the container's mounts of the operation's host paths.
+    fn bind_mounts(&self) -> Result<Vec<MountPoint>> {
+        let mounts = self.container()?.mounts;
+        let find = |path: &String| {
+            let found = mounts.iter().find(|it| is_bind(it) && clean_path(&it.source) == Path::new(path));
+            // The container is from before the service's last update.
+            found.cloned().ok_or(StepError::NoContainer)
+        };
+        self.operation.host_paths.iter().map(find).collect()
+    }
+
+    /// Returns the mounts of the volumes and host paths that the operation works on.
+    async fn data(&self) -> Result<Vec<MountPoint>> {
+        Ok([self.volumes().await?, self.bind_mounts()?].concat())
     }
 
     async fn run_command(&self, container: &ContainerView, arguments: &[&str]) -> Result<()> {
@@ -263,66 +304,139 @@ impl OperationController {
         Ok((process, started.ok_or(StepError::NoContainer)?))
     }
 
-    /// Backs up the volumes as the backup `id`. Without an ID, only uploads them while they are in use.
-    /// Returns their size in bytes.
+    /// Backs up the replica's data as the backup `id`. Without an ID, only uploads it while it is in use.
+    /// Returns its size in bytes.
     async fn back_up_volumes(&self, id: Option<&str>, from_snapshot: bool) -> Result<u64> {
-        let (restic, volumes, replica) =
-            (self.restic()?, self.volumes().await?, replica_source(self.context.task.slot));
-        if volumes.is_empty() {
+        let (restic, data, replica) =
+            (self.restic()?, self.data().await?, replica_source(self.context.task.slot));
+        if data.is_empty() {
             return Err(StepError::NoVolumes);
         }
         restic.open().await?;
-        let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
-        let root = self.engine.volumes.open_for_backup(&names, from_snapshot).await?;
-        let dir = root.path();
-        // Backing up `.` would lose the owner of the volume's root directory.
-        let paths: Vec<PathBuf> = volumes.iter().map(|volume| data_path(&volume.name)).collect();
-        // A preload is never a parent: a write to a mapped file after it need not change the file's times.
-        let is_parent = |snapshot: &Snapshot| snapshot.hostname == replica && snapshot.backup().is_some();
+        let own = self.container()?;
+        let application = own.spec.program.labels.get(LABEL_STACK).map(String::as_str);
         let Some(id) = id else {
-            self.check_writers(&volumes, Some(&self.container()?))?;
-            let parent = restic.own_snapshots().await?.into_iter().rfind(is_parent);
-            return match restic
-                .back_up_paths(
-                    dir,
-                    &paths,
-                    &format!("preload-{}", self.context.task.slot),
-                    &[],
-                    parent.as_ref(),
-                )
-                .await
-            {
+            self.check_writers(&data, |other| other.id == own.id || is_part_of(other, application))?;
+            return match self.back_up(&data, &replica, None, false).await {
                 // Files may vanish while the container runs.
-                Err(ResticError::Failed { code: Some(INCOMPLETE), .. }) => Ok(0),
-                other => Ok(other?),
+                Err(StepError::Restic(ResticError::Failed { code: Some(INCOMPLETE), .. })) => Ok(0),
+                other => other,
             };
         };
-        let check_writers = || if from_snapshot { Ok(()) } else { self.check_writers(&volumes, None) };
-        check_writers()?;
-        let parent = restic.own_snapshots().await?.into_iter().rfind(is_parent);
-        let tags = volumes.iter().map(|volume| volume_tag(&volume.name, volume)).chain([backup_tag(id)]);
-        let saved = restic.back_up_paths(dir, &paths, &replica, &Vec::from_iter(tags), parent.as_ref()).await;
-        let saved = saved.map_err(StepError::from).and_then(|bytes| check_writers().map(|()| bytes));
+        let saved = match from_snapshot {
+            true => self.back_up(&data, &replica, Some(id), true).await,
+            false => {
+                self.while_paused(&data, application, self.back_up(&data, &replica, Some(id), false)).await
+            }
+        };
         if saved.is_err() {
             // restic saves a snapshot even if it could not read every file.
-            drop(
-                restic
-                    .forget(false, |snapshot| snapshot.hostname == replica && snapshot.backup() == Some(id))
-                    .await,
-            );
+            let is_own = |snapshot: &Snapshot| snapshot.hostname == replica && snapshot.backup() == Some(id);
+            drop(restic.forget(false, is_own).await);
         }
         saved
     }
 
-    /// Fails if a running container other than `own` can write to one of the volumes.
-    fn check_writers(&self, volumes: &[MountPoint], own: Option<&ContainerView>) -> Result<()> {
-        let others =
-            self.engine.containers.list().into_iter().filter(|it| own.is_none_or(|own| own.id != it.id));
-        for other in others.filter(|other| other.state.alive()) {
-            let writes =
-                |mount: &&MountPoint| mount.rw && volumes.iter().any(|volume| volume.name == mount.name);
-            if let Some(mount) = other.mounts.iter().find(writes) {
-                return Err(StepError::Written { volume: mount.name.clone(), container: other.name.clone() });
+    /// Saves the part `source` of the backup `id`, or a preload for it. Returns its size in bytes.
+    async fn back_up(
+        &self,
+        mounts: &[MountPoint],
+        source: &str,
+        id: Option<&str>,
+        from_snapshot: bool,
+    ) -> Result<u64> {
+        let restic = self.restic()?;
+        let names = Vec::from_iter(mounts.iter().filter(|it| !is_bind(it)).map(|it| it.name.as_str()));
+        let root = self.engine.volumes.open_for_backup(&names, from_snapshot).await?;
+        // Backing up `.` would lose the owner of the volume's root directory.
+        let mut paths = Vec::from_iter(names.iter().map(|name| data_path(name)));
+        for mount in mounts.iter().filter(|mount| is_bind(mount)) {
+            let path = HostPath::resolve(&mount.source).map_err(path_error("read", &mount.source))?;
+            let own = [Path::new(&restic.0.root), &self.engine.config().data_dir];
+            if let Some(inner) = own.into_iter().find(|dir| dir.starts_with(path.path())) {
+                let inner = inner.display().to_string();
+                return Err(StepError::Contains { path: mount.source.clone(), inner });
+            }
+            root.link(&name_in_backup(mount), path.parent())?;
+            paths.push(Path::new(&name_in_backup(mount)).join(path.name()));
+        }
+        // A preload is never a parent: a write to a mapped file after it need not change the file's times.
+        let is_parent = |snapshot: &Snapshot| snapshot.hostname == source && snapshot.backup().is_some();
+        let parent = restic.own_snapshots().await?.into_iter().rfind(is_parent);
+        let tags = mounts.iter().map(|mount| volume_tag(&name_in_backup(mount), mount));
+        let (host, tags) = match id {
+            Some(id) => (source.to_owned(), tags.chain([backup_tag(id)]).collect()),
+            None => (format!("preload-{}", self.context.task.slot), Vec::new()),
+        };
+        Ok(restic.back_up_paths(root.path(), &paths, &host, &tags, parent.as_ref()).await?)
+    }
+
+    /// Returns each live container that can write to `data`, with the name or path of what it writes to.
+    fn writers(&self, data: &[MountPoint]) -> Vec<(ContainerView, String)> {
+        let real = |mount: &MountPoint| std::fs::canonicalize(&mount.source).ok().filter(|_| is_bind(mount));
+        let paths = Vec::from_iter(data.iter().filter_map(real));
+        let writes = |mount: &&MountPoint| match is_bind(mount) {
+            _ if !mount.rw => false,
+            // A monitoring agent that mounts `/` does not write to every application's data.
+            true if paths.is_empty() || !is_data_path(&mount.source) => false,
+            true => real(mount)
+                .is_some_and(|own| paths.iter().any(|it| it.starts_with(&own) || own.starts_with(it))),
+            false => data.iter().any(|it| !is_bind(it) && it.name == mount.name),
+        };
+        let with_data = |container: ContainerView| {
+            let data = describe(container.mounts.iter().find(writes)?);
+            Some((container, data))
+        };
+        self.engine
+            .containers
+            .list()
+            .into_iter()
+            .filter(|it| it.state.alive())
+            .filter_map(with_data)
+            .collect()
+    }
+
+    /// Fails if a container can write to `data`, unless `is_allowed` accepts it.
+    fn check_writers(&self, data: &[MountPoint], is_allowed: impl Fn(&ContainerView) -> bool) -> Result<()> {
+        match self.writers(data).into_iter().find(|(container, _)| !is_allowed(container)) {
+            Some((container, data)) => Err(StepError::Written { data, container: container.name }),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs `work` while the application's containers that write to `data` are paused. Fails if any other
+    /// container writes to it.
+    async fn while_paused<T>(
+        &self,
+        data: &[MountPoint],
+        application: Option<&str>,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        self.check_writers(data, |container| is_part_of(container, application))?;
+        let writers = Vec::from_iter(self.writers(data).into_iter().map(|(container, _)| container.id));
+        let paused: Paused = self.engine.containers.pause_for_copy(writers.clone()).await?;
+        // A container may have started, or a user may have unpaused one.
+        let is_still =
+            |it: &ContainerView| it.state.status == ContainerStatus::Paused && writers.contains(&it.id);
+        let result = work.await.and_then(|value| self.check_writers(data, is_still).map(|()| value));
+        paused.resume().await;
+        result
+    }
+
+    /// Fails if a container has mounted one of the host paths in `data`, and would keep its previous data.
+    /// The engine checks that for volumes.
+    fn check_unmounted(&self, data: &[MountPoint]) -> Result<()> {
+        let real = |mount: &MountPoint| is_bind(mount).then(|| std::fs::canonicalize(&mount.source).ok())?;
+        for path in data.iter().filter_map(real) {
+            let has_it = |container: &ContainerView| {
+                container.state.alive()
+                    && container.mounts.iter().filter_map(real).any(|it| it.starts_with(&path))
+            };
+            if let Some(container) = self.engine.containers.list().into_iter().find(has_it) {
+                return Err(StepError::Mounted {
+                    path: path.display().to_string(),
+                    container: container.name,
+                });
             }
         }
         Ok(())
@@ -354,26 +468,36 @@ impl OperationController {
         found.ok_or_else(|| StepError::NoBackup { id: id.clone(), subject, url: restic.0.url() })
     }
 
-    /// Stages the data that a backup has for the mount points of `volumes`.
-    async fn download(&self, backup: &BackupRef, volumes: &[MountPoint], restore: &str) -> Result<()> {
+    /// Stages the data that the part `source` of a backup has for the mount points of `mounts`.
+    async fn download(
+        &self,
+        backup: &BackupRef,
+        source: String,
+        mounts: &[MountPoint],
+        restore: &str,
+    ) -> Result<()> {
         let restic = self.restic()?;
-        if volumes.is_empty() {
+        if mounts.is_empty() {
             return Err(StepError::NoVolumes);
         }
-        let (snapshot, disk) = (
-            self.snapshot(backup, replica_source(self.context.task.slot)).await?,
-            self.engine.volumes.temp_file()?,
-        );
-        for volume in volumes {
+        let snapshot = self.snapshot(backup, source).await?;
+        for mount in mounts {
             let mut names = snapshot.tags.iter().filter_map(|tag| {
                 let name = tag.strip_prefix(VOLUME_TAG)?.split_once(':')?.0;
-                (*tag == volume_tag(name, volume) && gantry_model::container::check_volume_name(name).is_ok())
-                    .then_some(name)
+                // The name becomes a path, and a pattern for restic.
+                (*tag == volume_tag(name, mount) && check_volume_name(name).is_ok()).then_some(name)
             });
-            let name = names.next().ok_or_else(|| StepError::NoVolumeInBackup(volume.destination.clone()))?;
-            let new = self.engine.volumes.begin_replacement(&volume.name, &data_path(name)).await?;
-            while_space_remains(&disk, restic.restore(&snapshot, name, new.root())).await?;
-            new.stage(restore).await?;
+            let name = names.next().ok_or_else(|| StepError::NoVolumeInBackup(mount.destination.clone()))?;
+            if is_bind(mount) {
+                let fill = async |dir: &Path| Ok(restic.restore(&snapshot, name, dir).await?);
+                stage_path(&mount.source, restore, name, fill).await?;
+            } else {
+                let new = self.engine.volumes.begin_replacement(&mount.name, &data_path(name)).await?;
+                let fill = async { Ok(restic.restore(&snapshot, name, new.root()).await?) };
+                while_space_remains(&self.engine.volumes.temp_file()?, fill).await?;
+                name_as_volume(&new.root().join(name)).map_err(path_error("restore", &mount.destination))?;
+                new.stage(restore).await?;
+            }
         }
         Ok(())
     }
@@ -382,44 +506,42 @@ impl OperationController {
         let (snapshot, mut file) =
             (self.snapshot(backup, DUMP.to_owned()).await?, self.engine.volumes.temp_file()?);
         let copy = file.try_clone().map_err(StepError::Pipe)?;
-        while_space_remains(&file, self.restic()?.dump(&snapshot, DUMP, copy)).await?;
+        while_space_remains(&file, async { Ok(self.restic()?.dump(&snapshot, DUMP, copy).await?) }).await?;
         file.rewind().map_err(StepError::Pipe)?;
         Ok(file)
     }
 
-    /// Copies the volumes as they are at one moment, and pauses the container only for the last changes.
-    async fn copy_aside(&self, dump: &File, restore: &str) -> Result<()> {
+    /// Copies the volumes as they are at one moment, and pauses their writers only for the last changes.
+    /// Returns `false` if there are none or they do not fit, because a database may need its dump most when
+    /// its disk is full.
+    async fn copy_aside(&self, dump: &File, restore: &str) -> Result<bool> {
         let (volumes, store) = (self.volumes().await?, &self.engine.volumes);
-        if volumes.is_empty() {
-            return Err(StepError::NoVolumes);
-        }
         if volumes.iter().all(|volume| store.can_revert(&volume.name, restore)) {
             // An earlier attempt has made the copy, and may have changed the data since.
-            return Ok(());
+            return Ok(!volumes.is_empty());
         }
-        let (mut copies, mut needed) = (Vec::new(), dump.metadata().map_err(StepError::Pipe)?.len());
+        let mut needed = dump.metadata().map_err(StepError::Pipe)?.len();
         for volume in &volumes {
+            let Some(bytes) = store.replacement_size(&volume.name).await else { return Ok(false) };
             // The loaded data needs room too.
-            needed += 2 * store.plain_size(&volume.name).await.unwrap_or_default();
-            copies.push(store.begin_copy(&volume.name).await?);
+            needed += 2 * bytes;
         }
         if free_space(dump) < needed {
-            return Err(StepError::NoRoomForCopy);
+            return Ok(false);
         }
-        let pass = async |mut copies: Vec<gantry_engine::VolumeCopy>, is_final| -> Result<_> {
-            let copy = move || copies.iter_mut().try_for_each(|copy| copy.pass(is_final)).map(|()| copies);
-            Ok(gantry_task::spawn_blocking(copy).await??)
-        };
-        // The second pass takes over what has changed during the long first one.
-        let copies = pass(pass(copies, false).await?, false).await?;
-        let container = self.container()?.id;
-        self.engine.containers.pause(container.as_str()).await?;
-        let copies = pass(copies, true).await;
-        self.engine.containers.unpause(container.as_str()).await?;
+        let mut copies = Vec::new();
+        for volume in &volumes {
+            copies.push(store.begin_copy(&volume.name).await?);
+        }
+        let copies = preload(copies).await?;
+        let writers = self.writers(&volumes).into_iter().map(|(container, _)| container.id).collect();
+        let paused = self.engine.containers.pause_for_copy(writers).await?;
+        let copies = copy_pass(copies, true).await;
+        paused.resume().await;
         for (volume, copy) in volumes.iter().zip(copies?) {
             log_replaced(&volume.name, Some(copy.set_aside(restore).await?));
         }
-        Ok(())
+        Ok(true)
     }
 
     async fn load(&self, container: &ContainerView, file: File, command: &str) -> Result<()> {
@@ -445,6 +567,76 @@ impl OperationController {
     }
 }
 
+async fn copy_pass(mut copies: Vec<VolumeCopy>, is_final: bool) -> Result<Vec<VolumeCopy>> {
+    let copy = move || copies.iter_mut().try_for_each(|copy| copy.pass(is_final)).map(|()| copies);
+    Ok(gantry_task::spawn_blocking(copy).await??)
+}
+
+/// Copies data that is in use. The second pass takes over what has changed during the long first one.
+async fn preload(copies: Vec<VolumeCopy>) -> Result<Vec<VolumeCopy>> {
+    copy_pass(copy_pass(copies, false).await?, false).await
+}
+
+fn is_bind(mount: &MountPoint) -> bool {
+    mount.r#type == "bind"
+}
+
+/// Describes a host path as a mount without a mount point.
+fn bind_mount(path: &str) -> MountPoint {
+    MountPoint { r#type: "bind".to_owned(), source: path.to_owned(), ..MountPoint::default() }
+}
+
+fn describe(mount: &MountPoint) -> String {
+    if is_bind(mount) { mount.source.clone() } else { format!("volume {}", mount.name) }
+}
+
+/// Returns whether a container belongs to an application, which may be `None` for a service without one.
+fn is_part_of(container: &ContainerView, application: Option<&str>) -> bool {
+    let labels = &container.spec.program.labels;
+    labels.contains_key(crate::LABEL_TASK_ID)
+        && application.is_some_and(|name| labels.get(LABEL_STACK).is_some_and(|own| own == name))
+}
+
+fn path_error(operation: &'static str, path: &str) -> impl FnOnce(io::Error) -> StepError + use<> {
+    let path = path.to_owned();
+    move |source| StepError::HostPath { operation, path, source }
+}
+
+/// Runs a step of the restore with the ID `restore` on each host path in `mounts`.
+async fn for_each_path(
+    mounts: &[MountPoint],
+    operation: &'static str,
+    restore: &str,
+    step: fn(&HostPath, &str) -> io::Result<()>,
+) -> Result<()> {
+    for mount in mounts.iter().filter(|mount| is_bind(mount)) {
+        let (source, restore) = (mount.source.clone(), restore.to_owned());
+        let done = gantry_task::spawn_blocking(move || step(&HostPath::resolve(&source)?, &restore));
+        done.await?.map_err(path_error(operation, &mount.source))?;
+    }
+    Ok(())
+}
+
+/// Stages new data for a host path. `fill` gets a directory, and writes the data as the only entry of its
+/// subdirectory `name`.
+async fn stage_path(
+    source: &str,
+    restore: &str,
+    name: &str,
+    fill: impl AsyncFnOnce(&Path) -> Result<()>,
+) -> Result<()> {
+    let (owned, id) = (source.to_owned(), restore.to_owned());
+    let begin = gantry_task::spawn_blocking(move || {
+        let path = HostPath::resolve(&owned)?;
+        let scratch = path.begin(&id)?;
+        Ok((File::open(scratch.path())?, scratch, path, id))
+    });
+    let (disk, scratch, path, id) = begin.await?.map_err(path_error("restore", source))?;
+    while_space_remains(&disk, fill(scratch.path())).await?;
+    let dir = scratch.path().join(name);
+    gantry_task::spawn_blocking(move || path.stage(&dir, &id)).await?.map_err(path_error("restore", source))
+}
+
 /// Returns the bytes that are free on the file system of `file`.
 fn free_space(file: &File) -> u64 {
     rustix::fs::fstatvfs(file).map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
@@ -452,10 +644,7 @@ fn free_space(file: &File) -> u64 {
 
 /// Ends a download before it fills the file system of `disk`. Its size would not tell whether it fits,
 /// because files can be sparse and file systems can compress.
-async fn while_space_remains(
-    disk: &File,
-    download: impl Future<Output = std::result::Result<(), ResticError>>,
-) -> Result<()> {
+async fn while_space_remains(disk: &File, download: impl Future<Output = Result<()>>) -> Result<()> {
     let before = free_space(disk);
     let is_full = async {
         while free_space(disk) > RESERVED_BYTES.min(before / 10) {
@@ -463,7 +652,7 @@ async fn while_space_remains(
         }
     };
     tokio::select! {
-        result = download => Ok(result?),
+        result = download => result,
         () = is_full => Err(StepError::NoSpace(before >> 20)),
     }
 }
@@ -471,6 +660,22 @@ async fn while_space_remains(
 /// Returns the path of a volume's data in a snapshot.
 fn data_path(volume: &str) -> PathBuf {
     Path::new(volume).join("_data")
+}
+
+/// If `dir` has the backup of a bind-mounted directory, makes that the data of a volume.
+fn name_as_volume(dir: &Path) -> io::Result<()> {
+    // The engine refuses a link.
+    let entries = dir.symlink_metadata()?.is_dir().then(|| std::fs::read_dir(dir)).transpose()?;
+    let other = entries.into_iter().flatten().flatten().find(|entry| entry.file_name() != "_data");
+    other.map_or(Ok(()), |entry| std::fs::rename(entry.path(), dir.join("_data")))
+}
+
+/// Returns the top-level directory of a snapshot that has a mount's data.
+fn name_in_backup(mount: &MountPoint) -> String {
+    match is_bind(mount) {
+        true => format!("bind-{}", &Digest::from_content(mount.destination.as_bytes()).hex()[..16]),
+        false => mount.name.clone(),
+    }
 }
 
 /// restic splits tags at commas.
@@ -505,11 +710,6 @@ impl TaskController for OperationController {
 
     // The agent drops the future of `wait`, which kills the processes.
     async fn stop(&self) -> std::result::Result<(), TaskError> {
-        if let (OperationKind::Load { .. }, Ok(container)) = (&self.operation.kind, self.container()) {
-            // It is paused only if the step, or an earlier daemon, has ended during the last pass of the
-            // copy.
-            drop(self.engine.containers.unpause(container.id.as_str()).await);
-        }
         Ok(self.remove_copy().await?)
     }
 

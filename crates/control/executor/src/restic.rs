@@ -1,6 +1,6 @@
 //! Runs the node's `restic` executable. Works with restic 0.14 and later.
 //!
-//! A snapshot's host is its source: `replica-N`, `dump`, or the ID of a cluster. The tags `cluster=ID` and
+//! A snapshot's host is its source: `replica-N`, `dump`, `files`, or the ID of a cluster. The tags `cluster=ID` and
 //! `origin=ID` say where a service's snapshot comes from, and `backup=ID` joins the snapshots of one backup.
 
 use gantry_model::backup::{BackupView, Repository, Retention};
@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
+use tokio::sync::OnceCell;
 
 /// The daemon's variables that restic needs to reach a server.
 const INHERITED: [&str; 10] = [
@@ -268,8 +269,12 @@ impl Restic {
     /// another process deletes the snapshot meanwhile, they fail before they have replaced anything.
     pub(crate) async fn restore(&self, snapshot: &Snapshot, name: &str, dir: &Path) -> Result<()> {
         // The flag was added in version 0.15.
-        let has_sparse =
-            String::from_utf8_lossy(&self.run("restore", ["--help"]).await?).contains("--sparse");
+        static HAS_SPARSE: OnceCell<bool> = OnceCell::const_new();
+        let probe = async || {
+            let help = self.run("restore", ["--help"]).await?;
+            Ok::<_, ResticError>(String::from_utf8_lossy(&help).contains("--sparse"))
+        };
+        let has_sparse = *HAS_SPARSE.get_or_try_init(probe).await?;
         let mut command = self.command("restore");
         command.args([&snapshot.id, "--quiet", "--no-lock", "--verify", &format!("--include=/{name}")]);
         command.args(has_sparse.then_some("--sparse")).arg("--target").arg(dir);
@@ -305,8 +310,12 @@ impl Restic {
     ///
     /// # Errors
     ///
-    /// Fails if the repository is damaged or locked.
+    /// Fails if the repository is missing, damaged or locked.
     pub async fn check_data(&self, part: u32, parts: u32) -> Result<()> {
+        self.check_shared()?;
+        if !self.0.read_only {
+            self.run::<&str>("unlock", []).await?;
+        }
         let args = ["--quiet".to_owned(), format!("--read-data-subset={part}/{parts}")];
         let no_lock = self.0.read_only.then(|| "--no-lock".to_owned());
         self.run("check", Vec::from_iter(args.into_iter().chain(no_lock))).await.map(drop)

@@ -6,6 +6,7 @@
 //! | `import` | Importing containers from another engine |
 //! | `live_migration` | Migrating running containers between engines |
 //! | `checkpoint` | Saving a running container to an archive, for Kubernetes |
+//! | `paused` | Pausing containers while their data is copied |
 //! | `reopen` | Recovering containers after an engine restart |
 //! | `pods` | Containers of Kubernetes pods |
 //! | `transient` | Running a process on a rootfs without a persistent container |
@@ -41,6 +42,7 @@ pub(crate) mod merge;
 mod mounts;
 mod network;
 mod observe;
+mod paused;
 mod pods;
 mod preflight;
 mod ps;
@@ -53,6 +55,7 @@ mod transient;
 mod userns;
 
 pub use archive::ArchiveReader;
+pub use paused::Paused;
 pub use transient::{Transient, TransientRequest};
 
 use crate::container::{Container, LifecycleState};

@@ -84,7 +84,7 @@ mod volumes;
 pub use config::{EngineConfig, RuntimeEntry, RuntimeKind};
 pub use containers::image_config::{program, run_config};
 pub use containers::merge::is_own_label;
-pub use containers::{ArchiveReader, Containers, Transient, TransientRequest, Wait};
+pub use containers::{ArchiveReader, Containers, Paused, Transient, TransientRequest, Wait};
 pub use engine::{Engine, Pods};
 pub use error::{Error, ErrorKind, Result};
 pub use events::Event;

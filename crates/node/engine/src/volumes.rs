@@ -539,7 +539,7 @@ impl Volumes {
 
 /// Runs `work` in a separate task, so that `work` finishes even if the caller is canceled. If `work` were
 /// canceled, the volume's lock could be released while a driver call is still running.
-async fn run_to_completion<T: Send + 'static>(
+pub(crate) async fn run_to_completion<T: Send + 'static>(
     operation: &'static str,
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {

@@ -281,10 +281,12 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Unsu
         generated_secrets: addons::generated_secrets(project, &mut notes),
         ..Application::default()
     };
+    let backups = extension::backup_defaults(project, &mut notes);
     // Provider services have no containers.
     for (key, service) in project.services.iter().filter(|(_, service)| service.provider.is_none()) {
         let subject = ServiceContext { project, facts, key, service };
-        let spec = specification(&subject, &application, &mut notes);
+        let mut spec = specification(&subject, &application, &mut notes);
+        extension::inherit_backups(&subject, &mut spec, &backups);
         application.services.insert(key.clone(), spec);
         application.faults.extend(faults::for_service(&subject, &mut notes));
     }

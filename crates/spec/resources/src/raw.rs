@@ -31,6 +31,19 @@ impl RawResource {
         Self { kind: kind.to_owned(), metadata, spec: to_value(spec), status: Value::Null }
     }
 
+    /// Gives a new resource its ID.
+    #[must_use]
+    pub fn with_id(mut self, id: ResourceId) -> Self {
+        self.metadata.id = id;
+        self
+    }
+
+    /// Returns a copy with the given spec.
+    #[must_use]
+    pub fn with_spec(&self, spec: &impl Serialize) -> Self {
+        Self { spec: to_value(spec), ..self.clone() }
+    }
+
     /// Returns a copy with the given status.
     #[must_use]
     pub fn with_status(&self, status: &impl Serialize) -> Self {

@@ -5,7 +5,7 @@ use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::container::{Mount, check_volume_name, clean_path};
 use gantry_model::id::NodeId;
 use gantry_model::service::TaskSpec;
-use gantry_model::task_volume::{is_application_path, is_data_path};
+use gantry_model::task_volume::{is_application_path, is_below, is_data_path};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -94,6 +94,16 @@ impl Volume {
             .filter_map(data_path)
             .map(|path| format!("{application}/{service}:{}", path.replace('@', ESCAPED_AT)))
             .collect()
+    }
+
+    /// Returns whether a mount is a bind mount of files in the project directory that only this node has.
+    /// `labels` are the service's labels.
+    pub fn is_project_path(labels: &BTreeMap<String, String>, mount: &Mount) -> bool {
+        let is_inside = |(path, dir): (&String, &String)| {
+            let path = clean_path(path).to_string_lossy().into_owned();
+            is_below(&path, dir) && is_application_path(&path, dir)
+        };
+        mount.r#type == "bind" && local_source(mount).zip(labels.get(LABEL_DIR)).is_some_and(is_inside)
     }
 
     /// Returns the name of the record that pins a service which `gantry up` has not deployed to `path`.

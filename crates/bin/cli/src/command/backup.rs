@@ -131,7 +131,10 @@ impl Backup {
                 plan::start(&service, "backup", detach, context).await?;
                 let all =
                     if detach { Vec::new() } else { context.client.call(ListBackupCoverage {}).await? };
-                if all.iter().any(|it| it.service == service && it.status == BackupHealth::Shrunk) {
+                let is_meant = |it: &BackupCoverage| {
+                    it.service == service || it.service_id.as_str().starts_with(&service)
+                };
+                if all.iter().any(|it| is_meant(it) && it.status == BackupHealth::Shrunk) {
                     eprintln!("WARNING: the backup is much smaller than earlier ones. See `gantry alert ls`");
                 }
                 Ok(())
@@ -152,8 +155,9 @@ impl Backup {
                 coverage(context.client.call(ListBackupCoverage {}).await?).print(&listing.shape())
             }
             Self::Ls { listing, source: Source { from, destination }, service: Some(id) } => {
+                let is_own = from.is_none() && destination.is_none();
                 match context.client.call(ListBackups { id, from, destination }).await {
-                    Err(error) if error.is_not_found() => Err(Error::Stream(format!(
+                    Err(error) if error.is_not_found() && is_own => Err(Error::Stream(format!(
                         "{}. The backups of a removed service are kept, and are listed when it is deployed again",
                         error.sentence()
                     ))),

@@ -128,6 +128,9 @@ pub async fn follow(service: &str, name: &str, detach: bool, context: &Context) 
             fetched => {
                 let PlanView { plan, step, .. } = fetched?;
                 answered = Instant::now();
+                if !plan.warning.is_empty() && !matches!(plan.state, PlanState::Running | PlanState::Paused) {
+                    eprintln!("WARNING: {}", plan.warning);
+                }
                 let line = match plan.state {
                     PlanState::Complete => break,
                     // The message is then about the step that has failed.

@@ -1,15 +1,15 @@
 //! Tries a backup out in a temporary copy of a replica's container.
 
-use super::{OperationController, PIPEFAIL, Result, StepError};
+use super::{OperationController, PIPEFAIL, Result, StepError, is_bind};
 use crate::container::{self, LABEL_TASK_ID};
 use crate::{find, init_containers};
 use gantry_engine::{ContainerView, CreateRequest, HealthStatus, MountPoint, RemoveOptions};
+use gantry_model::backup::replica_source;
 use gantry_model::container::{
     ContainerMount, HostAddress, MountSource, NetworkMode, ProcessConfig, Resources, Security, Spec,
 };
 use gantry_model::plan::Verification;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a copy without a health check must keep running.
@@ -28,7 +28,9 @@ impl OperationController {
         Verification { backup, restore_command, command }: &Verification,
     ) -> Result<()> {
         let (replica, id) = (self.container()?, self.context.task.id.as_str());
-        let saved = if restore_command.is_none() { self.volumes().await? } else { Vec::new() };
+        let mut saved = if restore_command.is_none() { self.data().await? } else { Vec::new() };
+        // The copy gets volumes in place of host paths, and a volume cannot be a file.
+        saved.retain(|mount| !is_bind(mount) || std::path::Path::new(&mount.source).is_dir());
         let copy = self.create_copy(&replica, &saved).await?;
         let dump = match restore_command {
             Some(command) => Some((self.download_dump(backup).await?, command)),
@@ -36,11 +38,13 @@ impl OperationController {
                 // The backup knows a volume by the first of its mount points.
                 let with_copy = |own: &MountPoint| {
                     let original = replica.mounts.iter().find(|it| it.destination == own.destination)?;
-                    let saved = saved.iter().find(|it| it.name == original.name)?;
-                    Some(MountPoint { name: own.name.clone(), ..saved.clone() })
+                    let saved = saved.iter().find(|it| it.source == original.source)?;
+                    Some(MountPoint { destination: saved.destination.clone(), ..own.clone() })
                 };
                 let volumes = Vec::from_iter(copy.mounts.iter().filter_map(with_copy));
-                self.download(backup, &volumes, id).await?;
+                if !volumes.is_empty() {
+                    self.download(backup, replica_source(self.context.task.slot), &volumes, id).await?;
+                }
                 for volume in volumes {
                     self.engine.volumes.swap(&volume.name, id).await?;
                 }
@@ -71,12 +75,8 @@ impl OperationController {
             files: container::request(&self.context, None, |name| Ok(name.to_owned()))?.files,
             ..CreateRequest::default()
         };
-        let (engine, creating) = (self.engine.clone(), Arc::clone(&self.creating).lock_owned().await);
-        let create = async move {
-            let _creating = creating;
-            engine.containers.create(request).await
-        };
-        Ok(self.engine.containers.get(gantry_task::spawn(create).await??.id.as_str())?)
+        let id = init_containers::create(&self.engine, &self.creating, request).await??;
+        Ok(self.engine.containers.get(id.as_str())?)
     }
 
     async fn await_healthy(&self, copy: &ContainerView) -> Result<()> {
@@ -116,10 +116,11 @@ impl OperationController {
 }
 
 /// Returns the spec of a copy that can reach nothing outside itself. It lists what is kept, so that a new
-/// setting is left out. Each volume in `mounts` becomes a new one, which stays empty if it is in `saved`.
+/// setting is left out. Each volume in `mounts` becomes a new one, which stays empty if it is in `saved`. So
+/// does each bind mount in `saved`.
 fn isolated(spec: Spec, mounts: &[MountPoint], saved: &[MountPoint]) -> Spec {
     let new_volume = |old: &MountPoint| {
-        let no_copy = saved.iter().any(|it| it.name == old.name);
+        let no_copy = saved.iter().any(|it| it.source == old.source);
         let subpath = spec.mounts.iter().find_map(|mount| match &mount.source {
             MountSource::Volume { subpath, .. } if no_copy && mount.destination == old.destination => {
                 Some(subpath.clone())
@@ -140,7 +141,7 @@ fn isolated(spec: Spec, mounts: &[MountPoint], saved: &[MountPoint]) -> Spec {
     let is_private = |mount: &&ContainerMount| {
         matches!(mount.source, MountSource::Tmpfs { .. } | MountSource::Image { .. })
     };
-    let volumes = mounts.iter().filter(|mount| mount.r#type == "volume").map(new_volume);
+    let volumes = mounts.iter().filter(|it| it.r#type == "volume" || saved.contains(it)).map(new_volume);
     let mounts = spec.mounts.iter().filter(is_private).cloned().chain(volumes).collect();
     let Resources { memory, memory_swap, nano_cpus, cpu_shares, pids_limit, ulimits, .. } = spec.resources;
     Spec {

@@ -10,13 +10,14 @@ use crate::plan_spec::{BACKUP, BackupSpec, CHECK, VERIFY};
 use crate::state::State;
 use crate::{member, volume};
 use gantry_model::backup::{
-    BackupCoverage, BackupHealth, BackupRef, BackupView, DUMP, Repository, replica_source,
+    BackupCoverage, BackupHealth, BackupRef, BackupView, DUMP, FILES, Repository, replica_source,
 };
-use gantry_model::container::Mount;
+use gantry_model::container::{Mount, clean_path};
 use gantry_model::node::NodeRole;
 use gantry_model::plan::{OperationKind, PlanState};
-use gantry_model::service::Service;
+use gantry_model::service::{LABEL_STACK, Service};
 use gantry_model::task::Task;
+use gantry_model::task_volume::is_below;
 use gantry_resources::backup_config::{BackupConfig, BackupStatus, NAME, repository_path};
 use gantry_resources::backup_history::{BackupHistory, OriginState};
 use gantry_resources::volume::Volume;
@@ -55,45 +56,111 @@ pub(crate) fn edit(draft: &mut Draft<'_>, service: &Service, change: impl FnOnce
     if new.origin.is_empty() {
         new.origin = draft.ids.resource().as_str().chars().take(12).collect();
     }
-    let mut resource = RawResource::new(BackupHistory::KIND, &name, &new);
-    match old {
+    let resource = match old {
         Some(old) if *old.spec == new => return,
-        Some(old) => resource.metadata = old.metadata.clone(),
-        None => resource.metadata.id = draft.ids.resource(),
-    }
+        Some(old) => old.raw.with_spec(&new),
+        None => RawResource::new(BackupHistory::KIND, &name, &new).with_id(draft.ids.resource()),
+    };
     draft.put_resource(resource);
 }
 
-fn data_ids(state: &State, service: &Service, slots: impl IntoIterator<Item = u64>) -> Vec<Option<String>> {
-    // Only a dump can come from a host path.
+/// The sources of the bind mounts that are a part of a service's backups.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostPaths {
+    /// Those that the service writes to. They are backed up like volumes.
+    pub data: Vec<String>,
+    /// Those that no service of the application writes to. They are read while the service runs.
+    pub files: Vec<String>,
+}
+
+pub(crate) fn source_of(mount: &Mount) -> String {
+    clean_path(&mount.source).to_string_lossy().into_owned()
+}
+
+/// Returns the paths that are not inside another one.
+pub(crate) fn outermost(paths: BTreeSet<String>) -> Vec<String> {
+    let is_nested = |path: &String| paths.iter().any(|other| other != path && is_below(path, other));
+    paths.iter().filter(|path| !is_nested(path)).cloned().collect()
+}
+
+/// Returns the host paths that a service's backups have, or would have.
+pub fn host_paths(state: &State, service: &Service) -> HostPaths {
+    let spec = settings(state, service);
+    let is_chosen = |mount: &&Mount| match spec {
+        // A template has another value in each replica.
+        _ if mount.r#type != "bind" || mount.source.contains("{{") => false,
+        Some(spec) if spec.exclude.contains(&mount.target) => false,
+        Some(spec) if spec.include.contains(&mount.target) => true,
+        _ => Volume::is_project_path(&service.spec.labels, mount),
+    };
+    let chosen = |read_only: bool| {
+        let mounts = service.spec.task_template.mounts().iter().filter(is_chosen);
+        BTreeSet::from_iter(mounts.filter(|mount| mount.read_only == read_only).map(source_of))
+    };
+    let mut files = chosen(true);
+    // A copy of files that are being written would be inconsistent, and is the business of their writer.
+    files.retain(|path| {
+        let mut mounts = siblings(state, service).flat_map(|it| it.spec.task_template.mounts());
+        !mounts.any(|mount| {
+            let other = source_of(mount);
+            mount.r#type == "bind"
+                && mount.is_writable_data()
+                && (is_below(path, &other) || is_below(&other, path))
+        })
+    });
+    let is_dump = spec.is_some_and(|spec| spec.command.is_some());
+    HostPaths { data: if is_dump { Vec::new() } else { outermost(chosen(false)) }, files: outermost(files) }
+}
+
+/// Returns the services of a service's application, including itself.
+pub(crate) fn siblings<'s>(state: &'s State, service: &'s Service) -> impl Iterator<Item = &'s Service> {
+    let stack = service.spec.labels.get(LABEL_STACK);
+    let all = stack.into_iter().flat_map(|stack| state.services_of_stack(stack)).map(AsRef::as_ref);
+    all.filter(|other| other.id != service.id).chain([service])
+}
+
+/// Returns whether a service's backups have a part for each replica, which they take while it is stopped.
+/// Those of a service that has no data at all do too, so that they fail.
+pub(crate) fn has_replica_parts(state: &State, service: &Service) -> bool {
+    let (paths, mounts) = (host_paths(state, service), service.spec.task_template.mounts());
+    let has_volumes =
+        !service.anonymous_volumes.is_empty() || mounts.iter().any(|it| it.is_node_bound() && !it.read_only);
+    settings(state, service).is_none_or(|spec| spec.command.is_none())
+        && (has_volumes || !paths.data.is_empty() || paths.files.is_empty())
+}
+
+/// Returns the IDs of the data of each replica.
+fn data_ids(state: &State, service: &Service) -> BTreeMap<u64, Vec<Option<String>>> {
     let is_dump = settings(state, service).is_some_and(|spec| spec.command.is_some());
-    slots.into_iter().flat_map(|slot| volume::data_ids(state, service, slot, is_dump)).collect()
+    let paths = host_paths(state, service).data;
+    let has_path = |path: &str| is_dump || paths.iter().any(|it| it == path);
+    let slots = member::slots(state, service).into_iter();
+    slots.map(|slot| (slot, volume::data_ids(state, service, slot, has_path))).collect()
 }
 
 /// Returns the IDs of the volumes that have a service's data now.
 pub(crate) fn volumes(state: &State, service: &Service) -> BTreeSet<String> {
-    data_ids(state, service, member::slots(state, service)).into_iter().flatten().collect()
+    data_ids(state, service).into_values().flatten().flatten().collect()
 }
 
 /// Returns whether other volumes have taken the place of those that were backed up. A member of a stateful
 /// service gets its data from the members that have kept theirs.
-fn is_replaced(state: &State, service: &Service, history: &BackupHistory) -> bool {
+fn is_replaced(service: &Service, ids: &BTreeMap<u64, Vec<Option<String>>>, history: &BackupHistory) -> bool {
     let is_known = |id: &Option<String>| id.as_ref().is_some_and(|id| history.volumes.contains(id));
-    let current = data_ids(state, service, member::slots(state, service));
-    let kept = BTreeSet::from_iter(current.iter().filter(|id| is_known(id))).len();
+    let kept = BTreeSet::from_iter(ids.values().flatten().filter(|id| is_known(id))).len();
     let has_peer = service.members.len() > 1 && kept > 0;
-    kept < history.volumes.len() && !current.iter().all(is_known) && !has_peer
+    kept < history.volumes.len() && !ids.values().flatten().all(is_known) && !has_peer
 }
 
 /// Adds the new volumes of ready replicas to a service's history, unless they have replaced its data.
 pub(crate) fn follow_volumes(draft: &mut Draft<'_>, service: &Service) {
-    let state = &draft.state;
-    let Some(history) = history(state, service).filter(|it| !is_replaced(state, service, it)) else { return };
-    let mut new = data_ids(state, service, member::ready(state, service).into_keys());
-    new.retain(|id| id.as_ref().is_some_and(|id| !history.volumes.contains(id)));
-    if !new.is_empty() {
-        let kept = &volumes(state, service) & &history.volumes;
-        edit(draft, service, |history| history.volumes = new.into_iter().flatten().chain(kept).collect());
+    let Some(history) = history(&draft.state, service) else { return };
+    let (ids, ready) = (data_ids(&draft.state, service), member::ready(&draft.state, service));
+    let counts = |slot: &u64, id: &String| ready.contains_key(slot) || history.volumes.contains(id);
+    let current = ids.iter().flat_map(|(slot, ids)| ids.iter().flatten().filter(|id| counts(slot, id)));
+    let current = BTreeSet::from_iter(current.cloned());
+    if !current.is_subset(&history.volumes) && !is_replaced(service, &ids, history) {
+        edit(draft, service, |history| history.volumes = current);
     }
 }
 
@@ -108,7 +175,7 @@ pub(crate) fn follow_move(state: &State, records: &[RawResource]) -> Vec<RawReso
     let all = state.resources().all::<BackupHistory>();
     let moved = all.filter(|it| it.spec.volumes.iter().any(|id| ids.contains_key(id))).map(|it| {
         let volumes = it.spec.volumes.iter().map(|id| ids.get(id).unwrap_or(id).clone()).collect();
-        with_spec(it.raw, &BackupHistory { volumes, ..it.spec.clone() })
+        it.raw.with_spec(&BackupHistory { volumes, ..it.spec.clone() })
     });
     moved.collect()
 }
@@ -121,7 +188,7 @@ pub fn pause_reason(state: &State, service: &Service) -> Option<&'static str> {
             Some("the cluster was restored on a new machine, and the old one may still run")
         }
         OriginState::Replaced => Some("its repository has backups of data that the service does not have"),
-        OriginState::New | OriginState::Active => is_replaced(state, service, history)
+        OriginState::New | OriginState::Active => is_replaced(service, &data_ids(state, service), history)
             .then_some("new volumes have replaced the ones that were backed up"),
     }
 }
@@ -166,12 +233,7 @@ pub(crate) fn confirm(state: &State, service: &Service) -> Result<Change, Valida
             ..Default::default()
         };
     }
-    Ok(Change::replace(with_spec(stored.raw, &history).into()))
-}
-
-fn with_spec(stored: &RawResource, history: &BackupHistory) -> RawResource {
-    let resource = RawResource::new(BackupHistory::KIND, &stored.metadata.name, history);
-    RawResource { metadata: stored.metadata.clone(), ..resource }
+    Ok(Change::replace(stored.raw.with_spec(&history).into()))
 }
 
 /// Returns the changes for a cluster that is restored on a new machine. It may be a drill, which must not
@@ -179,7 +241,7 @@ fn with_spec(stored: &RawResource, history: &BackupHistory) -> RawResource {
 /// origin.
 pub fn after_recovery(state: &State, now: Timestamp) -> Vec<Change> {
     let paused = |old: &BackupHistory| BackupHistory { state: OriginState::Recovered, ..old.clone() };
-    let histories = state.resources().all::<BackupHistory>().map(|it| with_spec(it.raw, &paused(it.spec)));
+    let histories = state.resources().all::<BackupHistory>().map(|it| it.raw.with_spec(&paused(it.spec)));
     let status =
         BackupStatus { origin: now.strftime("%Y%m%dT%H%M%SZ").to_string(), ..BackupStatus::default() };
     let configs = state.resources().all::<BackupConfig>().map(|it| it.raw.with_status(&status));
@@ -211,6 +273,7 @@ pub(crate) fn repository(state: &State, task: &Task, kind: &OperationKind) -> Op
 pub fn mark(state: &State, service: &Service, history: Option<&BackupHistory>, backups: &mut [BackupView]) {
     let needed: Vec<String> = match settings(state, service).is_some_and(|spec| spec.command.is_some()) {
         true => vec![DUMP.to_owned()],
+        false if !has_replica_parts(state, service) => vec![FILES.to_owned()],
         false => member::slots(state, service).into_iter().map(replica_source).collect(),
     };
     let part =
@@ -276,7 +339,8 @@ pub fn choose(
 pub fn coverage(state: &State, service: &Service) -> Option<BackupCoverage> {
     let (spec, history) = (settings(state, service), history(state, service));
     let data = Vec::from_iter(service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data()));
-    if spec.is_none() && data.is_empty() && service.anonymous_volumes.is_empty() {
+    let paths = host_paths(state, service);
+    if spec.is_none() && data.is_empty() && service.anonymous_volumes.is_empty() && paths.files.is_empty() {
         return None;
     }
     let latest = history.and_then(BackupHistory::latest);
@@ -292,7 +356,10 @@ pub fn coverage(state: &State, service: &Service) -> Option<BackupCoverage> {
         Some(latest) if latest.shrunk_from.is_some() => BackupHealth::Shrunk,
         Some(_) => BackupHealth::Ok,
     };
-    let is_omitted = |mount: &&Mount| spec.is_some_and(|it| it.command.is_none()) && !mount.is_node_bound();
+    let is_omitted = |mount: &&Mount| {
+        let is_saved = mount.r#type == "bind" && paths.data.iter().any(|it| is_below(&source_of(mount), it));
+        spec.is_some_and(|it| it.command.is_none()) && !mount.is_node_bound() && !is_saved
+    };
     Some(BackupCoverage {
         service_id: service.id.clone(),
         service: service.spec.name.clone(),

@@ -2,6 +2,7 @@
 
 use crate::schedule::{ScheduleError, Timetable};
 use gantry_model::backup::{self, Retention};
+use gantry_model::container::clean_path;
 use gantry_model::http_ingress::all_labels;
 use gantry_model::plan::{JobStep, LABEL_PREFIX, MemberHook};
 use gantry_model::reference::Reference;
@@ -194,6 +195,10 @@ pub struct BackupSpec {
     pub max_downtime: Duration,
     /// By how many percent a backup may be smaller than the one before it.
     pub max_shrink: u8,
+    /// The mount points of bind mounts that are backed up although they are outside the project directory.
+    pub include: Vec<String>,
+    /// The mount points of bind mounts that are left out.
+    pub exclude: Vec<String>,
 }
 
 impl Default for BackupSpec {
@@ -205,6 +210,8 @@ impl Default for BackupSpec {
             retention: Retention::default(),
             max_downtime: Duration::from_mins(5),
             max_shrink: 75,
+            include: Vec::new(),
+            exclude: Vec::new(),
         }
     }
 }
@@ -349,6 +356,8 @@ fn backup_plans(spec: &ServiceSpec) -> Result<BTreeMap<String, PlanSpec>, Invali
                 let percent = value.strip_suffix('%').and_then(|it| it.parse().ok()).filter(|it| *it <= 100);
                 backup.max_shrink = percent.ok_or_else(|| InvalidLabel::new(key, "expected 0% to 100%"))?;
             }
+            ("include-binds", _) => backup.include = bind_targets(spec, key, value)?,
+            ("exclude-binds", _) => backup.exclude = bind_targets(spec, key, value)?,
             ("timeout", _) => limit = timeout(key, value)?,
             ("command", _) => backup.command = Some(value.to_owned()),
             ("restore-command", _) => backup.restore_command = Some(value.to_owned()),
@@ -374,6 +383,17 @@ fn backup_plans(spec: &ServiceSpec) -> Result<BTreeMap<String, PlanSpec>, Invali
         plan(VERIFY, verify_schedule, Work::Verify),
     ]
     .into())
+}
+
+/// Parses a list of mount points. A typo must not leave data out of the backups.
+fn bind_targets(spec: &ServiceSpec, key: &str, value: &str) -> Result<Vec<String>, InvalidLabel> {
+    let find = |target: &str| {
+        let mut binds = spec.task_template.mounts().iter().filter(|mount| mount.r#type == "bind");
+        let found = binds.find(|mount| clean_path(&mount.target) == clean_path(target));
+        let missing = || InvalidLabel::new(key, format!("the container has no bind mount at {target}"));
+        found.map(|mount| mount.target.clone()).ok_or_else(missing)
+    };
+    value.split(',').map(str::trim).filter(|target| !target.is_empty()).map(find).collect()
 }
 
 fn user_plan(key: &str, value: &str) -> Result<PlanSpec, InvalidLabel> {

@@ -275,12 +275,13 @@ pub(crate) fn has_data(state: &State, service: &Service, slot: u64) -> bool {
 }
 
 /// Returns an ID for each volume and host path of the replica in `slot`, which changes when other data takes
-/// its place. `None` stands for data that no task has reported yet.
+/// its place. `None` stands for data that no task has reported yet. Host paths count only if `has_path` says
+/// so.
 pub(crate) fn data_ids(
     state: &State,
     service: &Service,
     slot: u64,
-    with_host_paths: bool,
+    has_path: impl Fn(&str) -> bool,
 ) -> Vec<Option<String>> {
     let task = Task { slot, ..first_task(state, &service.spec) };
     let is_read_only =
@@ -294,7 +295,9 @@ pub(crate) fn data_ids(
     };
     needs(state, &task)
         .into_iter()
-        .filter(|need| !is_read_only(need) && (with_host_paths || !need.is_host_path()))
+        .filter(|need| {
+            !is_read_only(need) && Volume::host_path(&need.name).is_none_or(|it| has_path(&it.path))
+        })
         .map(id)
         .collect()
 }
@@ -568,11 +571,10 @@ fn put(draft: &mut Draft<'_>, name: &str, volume: &Volume) {
     if record(&draft.state, name) == Some(volume) {
         return;
     }
-    let mut resource = RawResource::new(Volume::KIND, name, volume);
-    match stored(&draft.state, name) {
-        Some(old) => resource.metadata = old.metadata.clone(),
-        None => resource.metadata.id = draft.ids.resource(),
-    }
+    let resource = match stored(&draft.state, name) {
+        Some(old) => old.with_spec(volume),
+        None => RawResource::new(Volume::KIND, name, volume).with_id(draft.ids.resource()),
+    };
     draft.put_resource(resource);
 }
 

@@ -51,9 +51,9 @@ use gantry_model::node::{Node, NodeState};
 use gantry_model::task::{Task, TaskState};
 use gantry_model::task_volume::{LocalVolume, inventory_key};
 use gantry_model::volume_move::{MoveEvent, MovePhase, MoveReport, MovedVolume};
+use gantry_resources::RawResource;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
-use gantry_resources::{RawResource, Resource as _};
 use group::{follows, mounts};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -532,5 +532,5 @@ fn rebound(state: &State, name: &str, node: &NodeId, id: &str) -> Option<RawReso
     let record = state.resources().get::<Volume>(name)?;
     let mut volume = record.spec.clone();
     (volume.node_id, volume.id, volume.provisional) = (node.clone(), id.to_owned(), false);
-    Some(RawResource { metadata: record.metadata.clone(), ..RawResource::new(Volume::KIND, name, &volume) })
+    Some(record.raw.with_spec(&volume))
 }

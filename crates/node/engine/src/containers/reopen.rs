@@ -128,6 +128,7 @@ impl Containers {
             self.found_running(container, launched, was);
             self.repair_networks(container).await;
             self.resume_in_time(container);
+            self.end_interrupted_pause(&container.id);
             self.index.save_soon(container);
             return;
         }

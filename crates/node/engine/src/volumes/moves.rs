@@ -162,11 +162,16 @@ fn create_staging(path: &Path, id: &str) -> Result<Staging> {
     let (dir, sync) = (Root::open(path)?, File::open(path).map_err(io("open", path))?);
     dir.create_new(ID_FILE, 0o644)?.write_all(id.as_bytes()).map_err(io("write the volume ID in", path))?;
     dir.mkdir(DATA_DIR, 0o700)?;
+    let mirror = new_mirror(&dir)?;
+    Ok(Staging { open: Some(OpenStaging { dir, sync: vec![sync], mirror, has_manifest: false }) })
+}
+
+/// Returns a mirror that fills the empty `_data` in `dir`.
+pub(super) fn new_mirror(dir: &Root) -> Result<Mirror> {
     dir.mkdir(PARKED_DIR, 0o700)?;
     let mut key = [0; 16];
     key.copy_from_slice(&random_bytes()?[..16]);
-    let mirror = Mirror::new(dir.subroot(DATA_DIR)?, dir.subroot(PARKED_DIR)?, key);
-    Ok(Staging { open: Some(OpenStaging { dir, sync: vec![sync], mirror, has_manifest: false }) })
+    Ok(Mirror::new(dir.subroot(DATA_DIR)?, dir.subroot(PARKED_DIR)?, key))
 }
 
 /// Returns the manifest if the staging directory holds a complete copy with this ID.

@@ -8,7 +8,7 @@ use super::local::rename;
 use super::snapshots::dated;
 use super::transfer::{self, Mirror, Pass, TransferError, TransferProgress};
 use super::{LOCAL, Volumes, local, run_to_completion};
-use crate::context::{blocking, random_bytes, random_id};
+use crate::context::{blocking, random_id};
 use crate::dirs::{is_mount_point, names};
 use crate::error::{Conflict, Result, io};
 use crate::record::VolumeRecord;
@@ -70,6 +70,15 @@ impl BackupRoot {
     /// Returns the directory's path. Each `NAME` in it is a symbolic link, but no `_data` is.
     pub fn path(&self) -> &Path {
         self.temp.path()
+    }
+
+    /// Adds `name` as a link to a directory of the host.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the link cannot be created.
+    pub fn link(&self, name: &str, dir: &Path) -> Result<()> {
+        std::os::unix::fs::symlink(dir, self.path().join(name)).map_err(io("link", dir))
     }
 }
 
@@ -256,6 +265,10 @@ impl Volumes {
         run_to_completion("replacing a volume's data", async move {
             let _alone = this.inner.locks.acquire(&name).await;
             let staged = this.inner.staged.lock().remove(&name).filter(|(id, _)| *id == restore);
+            // Replicas may share a volume.
+            if this.can_revert(&name, &restore) {
+                return Ok(None);
+            }
             let (_, new) = staged.ok_or_else(|| Conflict::NotDownloaded(name.clone()))?;
             new.commit(aside_name(&name, &restore)).await
         })
@@ -269,11 +282,19 @@ impl Volumes {
     /// Fails like [`Self::begin_replacement`].
     pub async fn begin_copy(&self, name: &str) -> Result<VolumeCopy> {
         let new = self.begin_replacement(name, Path::new("_data")).await?;
-        let (root, mut key) = (Root::open(&new.root)?, [0; 16]);
-        root.mkdir("parked", 0o700)?;
-        key.copy_from_slice(&random_bytes()?[..16]);
-        let mirror = Mirror::new(root.subroot("_data")?, root.subroot("parked")?, key);
+        let mirror = super::moves::new_mirror(&Root::open(&new.root)?)?;
         Ok(VolumeCopy { source: Root::open(self.path(name))?, mirror, new })
+    }
+
+    /// Returns the bytes that [`Self::begin_copy`] needs, or `None` if the volume cannot be copied.
+    pub async fn replacement_size(&self, name: &str) -> Option<u64> {
+        let record = self.record(name).ok().filter(|_| self.is_replaceable(name))?;
+        if record.is_btrfs() { Image(&self.dir(name)).size().ok() } else { self.plain_size(name).await }
+    }
+
+    fn is_replaceable(&self, name: &str) -> bool {
+        let own = self.dir(name);
+        self.is_plain(name) && !is_mount_point(&own) && !is_mount_point(&own.join("_data"))
     }
 
     /// Returns whether the restore with this ID has set a volume's previous data aside.
@@ -288,20 +309,23 @@ impl Volumes {
     ///
     /// Fails if the volume is mounted or is being moved, or if a user has removed the old data.
     pub async fn revert(&self, name: &str, restore: &str) -> Result<()> {
-        let aside = aside_name(name, restore);
-        let alone = self.inner.locks.acquire(name).await;
-        self.discard_staged(restore);
-        if !self.can_revert(name, restore) {
-            return Ok(());
-        }
-        if self.dir(name).join(WAS_EMPTY_FILE).exists() {
-            drop(alone);
-            return self.clear(name).await.map(drop);
-        }
-        let _aside = self.inner.locks.acquire(&aside).await;
-        let old = self.record(&aside)?;
-        let _exclusive = (self.begin_replacing(&self.record(name)?)?, self.begin_replacing(&old)?);
-        exchange(&self.dir(&aside), &self.dir(name))
+        let (this, name, restore) = (self.clone(), name.to_owned(), restore.to_owned());
+        run_to_completion("reverting a volume's data", async move {
+            let (aside, alone) = (aside_name(&name, &restore), this.inner.locks.acquire(&name).await);
+            this.discard_staged(&restore);
+            if !this.can_revert(&name, &restore) {
+                return Ok(());
+            }
+            if this.dir(&name).join(WAS_EMPTY_FILE).exists() {
+                drop(alone);
+                return this.clear(&name).await.map(drop);
+            }
+            let _aside = this.inner.locks.acquire(&aside).await;
+            let old = this.record(&aside)?;
+            let _exclusive = (this.begin_replacing(&this.record(&name)?)?, this.begin_replacing(&old)?);
+            exchange(&this.dir(&aside), &this.dir(&name))
+        })
+        .await
     }
 
     /// Deletes the data that [`Replacement::stage`] has kept for `restore`.
@@ -337,7 +361,7 @@ impl Volumes {
             let real = fs::canonicalize(&data).map_err(io("find", &data))?;
             let parent = real.parent().filter(|_| real.ends_with("_data"));
             let parent = parent.ok_or_else(|| Conflict::VolumeElsewhere((*volume).to_owned()))?;
-            std::os::unix::fs::symlink(parent, root.path().join(volume)).map_err(io("link", parent))?;
+            root.link(volume, parent)?;
         }
         Ok(root)
     }
@@ -350,7 +374,7 @@ impl Volumes {
     /// has no room for a second btrfs image.
     pub async fn begin_replacement(&self, name: &str, relative: &Path) -> Result<Replacement> {
         let (mut record, temp, own) = (self.record(name)?, self.temp_dir()?, self.dir(name));
-        if !self.is_plain(name) || is_mount_point(&own) || is_mount_point(&own.join("_data")) {
+        if !self.is_replaceable(name) {
             return Err(Conflict::VolumeElsewhere(name.to_owned()).into());
         }
         let relative = relative.to_owned();

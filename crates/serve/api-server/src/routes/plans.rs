@@ -236,7 +236,10 @@ async fn init(daemon: Shared, InitBackups { body }: InitBackups) -> Result<(), A
     }
     let restic = Restic(body.cluster_repository());
     within_timeout(&restic, restic.init()).await?;
-    // The nodes may have other credentials than the managers.
+    if body.prune_environment.is_empty() {
+        return Ok(());
+    }
+    // The nodes have other credentials than the managers.
     let restic = Restic(body.repository(restic.0.path));
     within_timeout(&restic, restic.init()).await
 }

@@ -2,11 +2,16 @@
 
 use super::{Diagnostics, ServiceContext, service_name};
 use crate::labels::extension_keys;
-use crate::tree::{Node, Value};
+use crate::model::{DeployMode, MountKind, Project, Service};
+use crate::tree::{Map, Node, Value};
+use gantry_model::container::Mount;
 use gantry_model::http_ingress::all_labels;
 use gantry_model::service::ServiceSpec;
 use gantry_model::suggest::{Hint, nearest};
-use gantry_model::{handover, job, plan};
+use gantry_model::task_volume::is_below;
+use gantry_model::{backup, handover, job, plan};
+use gantry_resources::application::LABEL_DIR;
+use gantry_resources::volume::Volume;
 use std::collections::BTreeMap;
 
 pub(super) const KEY: &str = "x-gantry";
@@ -22,13 +27,8 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
     for (key, node) in entries.iter() {
         let is_section = extension_keys().any(|(known, _)| known.starts_with(&format!("{key}.")));
         match (key.as_ref(), &node.value) {
-            ("stateful" | "backup", Value::Map(below)) if below.is_empty() => {
-                labels.insert(format!("gantry.{key}"), "true".to_owned());
-            }
             (_, Value::Map(below)) if is_section => {
-                for (name, node) in below.iter() {
-                    add(&mut labels, node, subject, &format!("{key}.{name}"), notes);
-                }
+                add_section(&mut labels, key, below, &subject.path(KEY), notes)
             }
             ("job" | "faults" | "addons", _) => {}
             ("plans", Value::Map(plans)) => {
@@ -42,7 +42,7 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
                 subject.path(&format!("{KEY}.{key}")),
                 "keys cannot contain dots; use a nested map, such as autoscale: {max: 10, cpu: 0.5}",
             ),
-            _ => add(&mut labels, node, subject, key, notes),
+            _ => add(&mut labels, node, &subject.path(KEY), key, notes),
         }
     }
     match entries.iter().find(|(key, _)| key.as_ref() == "job").map(|(_, node)| &node.value) {
@@ -120,26 +120,97 @@ pub fn name_services(subject: &ServiceContext<'_>, labels: &mut BTreeMap<String,
     }
 }
 
-fn add(
+/// Adds the labels for the map `key` of the extension at `path`.
+fn add_section(
     labels: &mut BTreeMap<String, String>,
-    node: &Node,
-    subject: &ServiceContext<'_>,
     key: &str,
+    map: &Map,
+    path: &str,
     notes: &mut Diagnostics,
 ) {
+    if map.is_empty() && ["stateful", "backup"].contains(&key) {
+        labels.insert(format!("gantry.{key}"), "true".to_owned());
+    }
+    map.iter().for_each(|(name, node)| add(labels, node, path, &format!("{key}.{name}"), notes));
+}
+
+fn add(labels: &mut BTreeMap<String, String>, node: &Node, path: &str, key: &str, notes: &mut Diagnostics) {
     let Some((_, label)) = extension_keys().find(|(known, _)| *known == key) else {
-        return notes.refuse(subject.path(&format!("{KEY}.{key}")), format!("unknown key{}", suggest(key)));
+        return notes.refuse(format!("{path}.{key}"), format!("unknown key{}", suggest(key)));
     };
     let label = label.name.to_owned();
     // Cron expressions can contain commas.
     let separator = if label.ends_with("schedule") { ";" } else { "," };
     match text(node, separator) {
         Some(text) => drop(labels.insert(label, text)),
-        None => notes.refuse(
-            subject.path(&format!("{KEY}.{key}")),
-            "expected a string, a number, or a list of strings or numbers",
-        ),
+        None => notes
+            .refuse(format!("{path}.{key}"), "expected a string, a number, or a list of strings or numbers"),
     }
+}
+
+/// Returns the labels that the project's own `x-gantry.backup` gives its services.
+pub fn backup_defaults(project: &Project, notes: &mut Diagnostics) -> BTreeMap<String, String> {
+    let mut labels = BTreeMap::new();
+    match project.extensions.0.get(KEY).and_then(|node| node.get("backup")) {
+        Some(Node { value: Value::Map(map), .. }) => add_section(&mut labels, "backup", map, KEY, notes),
+        Some(node) => add(&mut labels, node, KEY, "backup", notes),
+        None => {}
+    }
+    let own = labels.keys().filter(|label| label.ends_with("command") || label.ends_with("-binds"));
+    for key in own.filter_map(|label| label.strip_prefix("gantry.")) {
+        notes.refuse(format!("{KEY}.{key}"), "set this in a service");
+    }
+    labels
+}
+
+/// Gives a service the project's backup settings, if it has backups of its own or data that needs them.
+pub fn inherit_backups(
+    subject: &ServiceContext<'_>,
+    spec: &mut ServiceSpec,
+    defaults: &BTreeMap<String, String>,
+) {
+    let dir = [(LABEL_DIR.to_owned(), subject.project.dir.clone())].into();
+    let is_written = |path: &str| {
+        let mut mounts = subject.project.everyone().flat_map(|service| &service.volumes);
+        let overlaps = |other: &str| is_below(path, other) || is_below(other, path);
+        mounts.any(|it| it.kind == MountKind::Bind && !it.read_only && overlaps(&it.source))
+    };
+    let is_data = |mount: &Mount| match mount.read_only {
+        true => Volume::is_project_path(&dir, mount) && !is_written(&mount.source),
+        false => Volume::is_project_path(&dir, mount) || mount.is_node_bound(),
+    };
+    let data = Vec::from_iter(spec.task_template.mounts().iter().filter(|mount| is_data(mount)));
+    // A service whose data an earlier one also writes to needs no backups of its own.
+    let has_all = |other: &Service| {
+        let is_shared = |mount: &&Mount| {
+            let own =
+                subject.service.volumes.iter().find(|it| it.target == mount.target && !it.source.is_empty());
+            own.is_some_and(|own| other.volumes.iter().any(|it| it.source == own.source && !it.read_only))
+        };
+        data.iter().all(is_shared)
+    };
+    let earlier = subject.project.services.iter().chain(&subject.project.disabled);
+    let mut earlier = earlier.filter(|(key, _)| key.as_str() < subject.key);
+    let is_covered = earlier.any(|(key, service)| {
+        let other = ServiceContext { key, service, ..*subject };
+        service.profiles.is_empty()
+            && ["backup", "job"].iter().all(|key| service.extensions.strings(KEY)[key].is_null())
+            && keeps_running(&other)
+            && has_all(service)
+    });
+    let needs_backups = !data.is_empty() && !is_covered && keeps_running(subject) && !job::is_job(spec);
+    if spec.enables(backup::LABEL) || needs_backups && !spec.labels.contains_key(backup::LABEL) {
+        let inherited = defaults.iter().filter(|(label, _)| *label != backup::LABEL || !spec.enables(label));
+        for (label, value) in Vec::from_iter(inherited) {
+            spec.labels.entry(label.clone()).or_insert_with(|| value.clone());
+        }
+    }
+}
+
+/// Returns whether a service has replicas that a backup can stop and start.
+fn keeps_running(subject: &ServiceContext<'_>) -> bool {
+    let mode = subject.service.deploy.as_ref().and_then(|deploy| deploy.mode);
+    matches!(mode, None | Some(DeployMode::Replicated)) && !subject.is_awaited()
 }
 
 pub(super) fn text(node: &Node, separator: &str) -> Option<String> {

@@ -153,7 +153,11 @@ fn advance(draft: &mut Draft<'_>, service: &mut Service, index: usize) {
             service.plans[index].due_since = None;
             return cancel(&mut service.plans[index], &reason);
         }
-        if let Some(reason) = obstacle(service, index).filter(|_| plan.task_id.is_none()) {
+        let other = is_backup.then(|| backup::predecessor(&draft.state, service)).flatten();
+        let other = other.map(|other| format!("waiting for the backup of service {}", other.spec.name));
+        // Nothing tells this service when the other one has finished.
+        other.iter().for_each(|_| draft.wake(draft.now.after(Duration::from_secs(1))));
+        if let Some(reason) = obstacle(service, index).or(other).filter(|_| plan.task_id.is_none()) {
             let plan = &mut service.plans[index];
             (plan.message, plan.step_started_at) = (reason, None);
             return;

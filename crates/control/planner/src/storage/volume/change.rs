@@ -208,11 +208,7 @@ pub fn leftover_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
 /// `docker stack deploy` sends one service at a time and keeps those that are no longer in the file, so only
 /// their similarity reveals a rename.
 pub fn rename_refusal(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let is_allowed = spec.labels.get(SHARED_VOLUMES_LABEL).is_some_and(|value| value == "true");
-    let stack = spec.labels.get(LABEL_STACK).filter(|_| !is_allowed && is_persistent(spec))?;
-    let twins = state
-        .services_of_stack(stack)
-        .filter(|it| it.spec.name != spec.name && is_persistent(&it.spec) && is_twin(spec, &it.spec));
+    let twins = possible_predecessors(state, spec).filter(|it| is_twin(spec, &it.spec));
     let common_path = |other: &ServiceSpec| {
         let is_local = |path: &&str| local_path::pin(state, other, &other.task_template, path).is_some();
         Footprint::from_spec(spec).pinnable_paths().find(is_local).map(str::to_owned)
@@ -230,16 +226,21 @@ pub fn rename_refusal(state: &State, spec: &ServiceSpec) -> Option<String> {
 /// Warns if a new service would run the same image on the same local volume as another one. It may be that
 /// service under another name, with a changed setting.
 pub fn second_writer_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let is_allowed = spec.labels.get(SHARED_VOLUMES_LABEL).is_some_and(|value| value == "true");
-    let stack = spec.labels.get(LABEL_STACK).filter(|_| !is_allowed && is_persistent(spec))?;
-    let mut others =
-        state.services_of_stack(stack).filter(|it| it.spec.name != spec.name && is_persistent(&it.spec));
+    let mut others = possible_predecessors(state, spec);
     let (other, volume) = others.find_map(|it| Some((&it.spec.name, common_volume(spec, &it.spec)?)))?;
     Some(format!(
         "services {} and {other} run the same image on volume {volume}. If one replaces the other, remove the old \
          one now, because two databases on one volume destroy its data",
         spec.name
     ))
+}
+
+/// Returns the other services of a stack that `spec` may be a renamed version of.
+fn possible_predecessors<'s>(state: &'s State, spec: &'s ServiceSpec) -> impl Iterator<Item = &'s Service> {
+    let is_allowed = spec.labels.get(SHARED_VOLUMES_LABEL).is_some_and(|value| value == "true");
+    let stack = spec.labels.get(LABEL_STACK).filter(|_| !is_allowed && is_persistent(spec));
+    let all = stack.into_iter().flat_map(|stack| state.services_of_stack(stack)).map(AsRef::as_ref);
+    all.filter(|it| it.spec.name != spec.name && is_persistent(&it.spec))
 }
 
 /// A stopped service counts, because it can be started again.

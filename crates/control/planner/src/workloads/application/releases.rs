@@ -59,8 +59,7 @@ pub(super) fn record(
         let mut edited = Release { tracked_images: new.tracked_images.clone(), ..last.spec.clone() };
         edited.files.compose = new.files.compose.clone().or(edited.files.compose);
         if edited != *last.spec {
-            let spec = RawResource::new(Release::KIND, &last.metadata.name, &edited).spec;
-            changes.push(Change::replace(RawResource { spec, ..last.raw.clone() }.into()));
+            changes.push(Change::replace(last.raw.with_spec(&edited).into()));
         }
         return last.spec.number;
     }

@@ -64,8 +64,8 @@ impl World {
         self.control("backup", PlanCommand::Start);
         let log =
             self.run_plan(db, |_, kind| Some(if *kind == OperationKind::FindBackups { 0 } else { bytes }));
-        let Some(OperationKind::Prune(ids)) = log.last() else { panic!("{log:?}") };
-        ids.clone()
+        let Some(OperationKind::Prune(expired)) = log.last() else { panic!("{log:?}") };
+        expired.backups.clone()
     }
 
     fn restore_data(&mut self) {
@@ -127,8 +127,8 @@ fn a_failed_backup_leaves_no_member_stopped_and_displaces_no_good_one() {
         world.control("backup", PlanCommand::Start);
         let log =
             world.run_plan(&db, |slot, kind| (slot == 1 || *kind == OperationKind::Preload).then_some(100));
-        let Some(OperationKind::Prune(ids)) = log.last() else { panic!("{log:?}") };
-        assert!(ids[0].ends_with("Z/replica-2") && !ids.contains(&good), "{ids:?}");
+        let Some(OperationKind::Prune(expired)) = log.last() else { panic!("{log:?}") };
+        assert!(expired.parts[0].1 == "replica-2" && !expired.backups.contains(&good), "{expired:?}");
         world.until("all members run", |world| world.ready(&db).len() == 2);
     }
     assert!(world.plan_of(&db, "backup").message.starts_with("back-up db-2"));

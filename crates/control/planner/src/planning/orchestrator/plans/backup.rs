@@ -1,14 +1,14 @@
 //! The steps of backups, checks and verifications, and what they record in the service's history.
 
 use super::build::{Steps, any, in_order};
-use crate::backup::{edit, history, settings, volumes};
+use crate::backup::{edit, has_replica_parts, history, host_paths, settings, siblings, volumes};
 use crate::draft::Draft;
 use crate::member;
-use crate::plan_spec::{BackupSpec, CHECK};
+use crate::plan_spec::{BACKUP, BackupSpec, CHECK};
 use crate::state::State;
-use gantry_model::backup::{BackupRef, DUMP, replica_source};
+use gantry_model::backup::{BackupRef, DUMP, FILES, replica_source};
 use gantry_model::plan::{
-    Action, BackupSource, OperationKind, Plan, PlanState, Step, StepState, Verification,
+    Action, BackupSource, Expired, OperationKind, Plan, PlanState, Step, StepState, Verification,
 };
 use gantry_model::service::Service;
 use gantry_model::time::Time;
@@ -38,9 +38,15 @@ pub fn steps(state: &State, service: &Service, spec: &BackupSpec, now: Time) -> 
     if history(state, service).is_none_or(|history| history.state == OriginState::New) {
         steps.for_each("prepare", [one], &Action::Execute(OperationKind::FindBackups));
     }
+    let paths = host_paths(state, service);
+    if !paths.files.is_empty() {
+        steps.for_each("back up files", [one], &Action::Execute(OperationKind::BackupFiles(id.clone())));
+    }
     if spec.command.is_some() || one == 0 {
         steps.for_replica("back up", one, [Action::Wait, backup]);
-    } else if can_snapshot(service) {
+    } else if !has_replica_parts(state, service) {
+        // The service has only files.
+    } else if can_snapshot(service) && paths.data.is_empty() {
         for slot in in_order(state, service) {
             let backup = Action::Execute(OperationKind::BackupSnapshot(id.clone()));
             steps.for_replica("back up", slot, [Action::Wait, backup]);
@@ -54,8 +60,21 @@ pub fn steps(state: &State, service: &Service, spec: &BackupSpec, now: Time) -> 
             steps.for_replica("back up", slot, actions);
         }
     }
-    steps.for_each("prune", [one], &Action::Execute(OperationKind::Prune(Vec::new())));
+    steps.for_each("prune", [one], &Action::Execute(OperationKind::Prune(Expired::default())));
     steps.all
+}
+
+/// Returns another service whose backup must end before this one begins. Each would pause the containers that
+/// the other one stops.
+pub fn predecessor<'s>(state: &'s State, service: &'s Service) -> Option<&'s Service> {
+    let place = |it: &'s Service| {
+        let plan = it.plan(BACKUP).filter(|plan| plan.state == PlanState::Running)?;
+        let has_begun = plan.task_id.is_some() || plan.current() != Some(0);
+        Some((!has_begun, &it.spec.name))
+    };
+    let own = place(service).filter(|(is_new, _)| *is_new)?;
+    siblings(state, service)
+        .find(|other| place(other).is_some_and(|it| it < own) && other.spec.shares_data_with(&service.spec))
 }
 
 /// Returns the step of a check. One that a user has asked for reads all data.
@@ -85,11 +104,14 @@ pub fn verify_steps(state: &State, service: &Service, backup: BackupRef) -> Vec<
     steps.all
 }
 
-/// Returns the ID of the backup that an operation saves a part of, and whether it is a dump.
-fn saved(kind: &OperationKind) -> Option<(&String, bool)> {
+/// Returns the ID of the backup that an operation saves a part of, and the source of that part.
+fn saved(kind: &OperationKind, slot: u64) -> Option<(&String, String)> {
     match kind {
-        OperationKind::Backup(source) => Some((&source.id, source.command.is_some())),
-        OperationKind::BackupSnapshot(id) => Some((id, false)),
+        OperationKind::Backup(BackupSource { id, command: Some(_) }) => Some((id, DUMP.to_owned())),
+        OperationKind::Backup(BackupSource { id, .. }) | OperationKind::BackupSnapshot(id) => {
+            Some((id, replica_source(slot)))
+        }
+        OperationKind::BackupFiles(id) => Some((id, FILES.to_owned())),
         _ => None,
     }
 }
@@ -97,8 +119,8 @@ fn saved(kind: &OperationKind) -> Option<(&String, bool)> {
 /// Records that an operation of `plan` begins, and fills in what it needs from the history.
 pub fn begin(draft: &mut Draft<'_>, service: &Service, plan: &Plan, kind: &mut OperationKind) {
     let Some(spec) = settings(&draft.state, service).cloned() else { return };
-    if let Some((id, is_dump)) = saved(kind) {
-        let time = plan.started_at.unwrap_or(draft.now);
+    if let Some((id, _)) = saved(kind, 0) {
+        let (time, is_dump) = (plan.started_at.unwrap_or(draft.now), spec.command.is_some());
         let record =
             BackupRecord { id: id.clone(), time, is_dump, bytes: 0, is_complete: false, shrunk_from: None };
         return edit(draft, service, |history| {
@@ -118,19 +140,17 @@ pub fn begin(draft: &mut Draft<'_>, service: &Service, plan: &Plan, kind: &mut O
 }
 
 /// Records the result of the backup that `plan` has taken. Returns what to delete.
-fn conclude(draft: &mut Draft<'_>, service: &Service, plan: &Plan, spec: &BackupSpec) -> Vec<String> {
+fn conclude(draft: &mut Draft<'_>, service: &Service, plan: &Plan, spec: &BackupSpec) -> Expired {
     let parts = Vec::from_iter(plan.steps.iter().filter_map(|step| match &step.action {
-        Action::Execute(kind) => Some((step, saved(kind)?)),
+        Action::Execute(kind) => Some((step, saved(kind, step.slot)?)),
         _ => None,
     }));
     // restic saves a snapshot even if it could not read every file, and the node may not be able to delete
     // it.
     let failed = parts.iter().filter(|(step, _)| step.state != StepState::Complete);
-    let mut unwanted = Vec::from_iter(failed.map(|(step, (id, is_dump))| match is_dump {
-        true => format!("{id}/{DUMP}"),
-        false => format!("{id}/{}", replica_source(step.slot)),
-    }));
-    let id = parts.first().filter(|_| unwanted.is_empty()).map(|(_, (id, _))| *id);
+    let failed = Vec::from_iter(failed.map(|(_, (id, source))| ((*id).clone(), source.clone())));
+    let id = parts.first().filter(|_| failed.is_empty()).map(|(_, (id, _))| *id);
+    let mut expired = Expired { backups: Vec::new(), parts: failed };
     let volumes = volumes(&draft.state, service);
     edit(draft, service, |history| {
         if let Some((new, earlier)) = history.backups.split_last_mut().filter(|(new, _)| Some(&new.id) == id)
@@ -141,14 +161,18 @@ fn conclude(draft: &mut Draft<'_>, service: &Service, plan: &Plan, spec: &Backup
             new.shrunk_from = normal.map(|it| it.bytes).filter(|bytes| u128::from(new.bytes) < least(*bytes));
             (new.is_complete, history.volumes) = (true, volumes);
         }
-        unwanted.extend(history.expired(&spec.retention));
+        expired.backups = history.expired(&spec.retention);
     });
-    unwanted
+    expired
 }
 
 /// Records that an operation has succeeded, and what it has counted.
 pub fn end(draft: &mut Draft<'_>, service: &Service, kind: &OperationKind, count: u64) {
-    match (kind, saved(kind)) {
+    let has_data = has_replica_parts(&draft.state, service)
+        || settings(&draft.state, service).is_some_and(|spec| spec.command.is_some());
+    match (kind, saved(kind, 0)) {
+        // Their size would hide that the data has shrunk.
+        (OperationKind::BackupFiles(_), _) if has_data => {}
         (_, Some((id, _))) => edit(draft, service, |history| {
             let record = history.backups.iter_mut().find(|backup| backup.id == *id);
             record.into_iter().for_each(|backup| backup.bytes = backup.bytes.max(count));
@@ -156,8 +180,8 @@ pub fn end(draft: &mut Draft<'_>, service: &Service, kind: &OperationKind, count
         (OperationKind::FindBackups, _) => edit(draft, service, |history| {
             history.state = if count == 0 { OriginState::Active } else { OriginState::Replaced };
         }),
-        (OperationKind::Prune(ids), _) => {
-            edit(draft, service, |history| history.backups.retain(|it| !ids.contains(&it.id)));
+        (OperationKind::Prune(expired), _) => {
+            edit(draft, service, |history| history.backups.retain(|it| !expired.backups.contains(&it.id)));
         }
         (OperationKind::Check(..), _) => {
             edit(draft, service, |history| history.checks = history.checks.wrapping_add(1));

@@ -48,6 +48,7 @@ pub fn start(plan: &mut Plan, steps: Vec<Step>, now: Time) {
     (plan.state, plan.steps, plan.started_at) = (PlanState::Running, steps, Some(now));
     (plan.failures, plan.step_started_at, plan.task_id) = (0, None, None);
     plan.message.clear();
+    plan.warning.clear();
 }
 
 fn hook(spec: &StatefulSpec, hook: MemberHook) -> Option<Action> {

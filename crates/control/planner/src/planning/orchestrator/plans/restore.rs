@@ -1,7 +1,7 @@
 //! The steps of a restore, and those that undo it.
 
 use super::build::{Steps, any};
-use crate::backup::{edit, volumes};
+use crate::backup::{edit, has_replica_parts, volumes};
 use crate::draft::Draft;
 use crate::index::is_live;
 use crate::member;
@@ -24,6 +24,11 @@ pub fn steps(state: &State, service: &Service, spec: &BackupSpec, backup: Backup
     if let Some(command) = spec.restore_command.clone() {
         let load = Action::Execute(OperationKind::Load { backup, command, restore: id });
         steps.for_replica("restore", any(state, service).unwrap_or_default(), [load, Action::Wait]);
+        return steps.all;
+    }
+    if !has_replica_parts(state, service) {
+        let restore = Action::Execute(OperationKind::RestoreFiles(backup));
+        steps.for_each("restore", any(state, service), &restore);
         return steps.all;
     }
     let slots = member::slots(state, service);

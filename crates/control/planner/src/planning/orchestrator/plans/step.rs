@@ -2,6 +2,7 @@
 //! the stored state alone.
 
 use super::{backup, build, job};
+use crate::backup::HostPaths;
 use crate::draft::Draft;
 use crate::eligibility::{is_lost, is_open};
 use crate::index::{holds_resources, is_live, is_placed, wanted};
@@ -34,6 +35,8 @@ const MAX_EXITS: usize = 3;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum length of a node's error message in a plan, in characters.
 const MAX_ERROR_LEN: usize = 800;
+const NO_COPY_WARNING: &str = "no copy of the previous data was kept. A copy needs local volumes, and room \
+                               for twice their size and the dump";
 
 /// The result of one call to a step.
 pub enum Progress {
@@ -134,7 +137,11 @@ impl Runner<'_, '_> {
                     Progress::Failed(reason) if has_copy && is_alone => {
                         Progress::LoadFailed { reason, restore: restore.clone() }
                     }
-                    other => other,
+                    waiting @ Progress::Waiting(_) => waiting,
+                    ended => {
+                        self.plan().warning = if has_copy { "" } else { NO_COPY_WARNING }.to_owned();
+                        ended
+                    }
                 }
             }
             Action::Execute(kind) => self.execute(slot, kind, Host::Own),
@@ -348,8 +355,14 @@ impl Runner<'_, '_> {
             return Progress::Waiting("no manager is available".to_owned());
         };
         backup::begin(self.draft, self.service, &self.service.plans[self.index], &mut kind);
-        let operation =
-            Operation { host: host.id.clone(), kind, env: self.environment(slot), repository: None };
+        let HostPaths { data, files } = crate::backup::host_paths(&self.draft.state, self.service);
+        let host_paths = match kind {
+            OperationKind::BackupFiles(_) | OperationKind::RestoreFiles(_) => files,
+            OperationKind::Run(_) | OperationKind::Job(_) | OperationKind::ClearVolumes => Vec::new(),
+            _ => data,
+        };
+        let (env, repository) = (self.environment(slot), None);
+        let operation = Operation { host: host.id.clone(), kind, host_paths, env, repository };
         let now = Some(self.draft.now);
         let mut task = Task {
             id: self.draft.ids.task(),
@@ -456,9 +469,13 @@ impl Runner<'_, '_> {
                 runs(task)
             }
             (OperationKind::Discard(_), _) => true,
-            (OperationKind::Download(..) | OperationKind::Verify(_), _) => {
-                task.status.state >= TaskState::Ready
-            }
+            (
+                OperationKind::Download(..)
+                | OperationKind::Verify(_)
+                | OperationKind::BackupFiles(_)
+                | OperationKind::RestoreFiles(_),
+                _,
+            ) => task.status.state >= TaskState::Ready,
             (OperationKind::Load { .. }, _) => runs(task),
             (OperationKind::Backup(source), _) if source.command.is_some() => runs(task),
             (
