@@ -11,8 +11,11 @@ use gantry_compose::application::{HostFile, LABEL_KEY, LABEL_PATH};
 use gantry_compose::model::{Build, FileMount, Mode};
 use gantry_compose::{Host, Project, ReadError, Request, Variables, load, raw};
 use gantry_model::secret::DataSpec;
+use gantry_model::task_volume::is_below;
+use gantry_resources::application::{MAX_PROJECT_FILES_SIZE, ProjectFile};
 use gantry_resources::release::{ComposeFile, MAX_FILE_SIZE};
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 
 /// The path of standard input.
 const STDIN: &str = "-";
@@ -103,6 +106,30 @@ pub fn to_store(
     let kept = project.secrets.iter().filter(|(_, it)| it.external && !it.environment.is_empty());
     file.secrets = made.chain(kept.map(|(key, secret)| (key.clone(), secret.name.clone()))).collect();
     Some(file).filter(|file| serde_json::to_vec(file).is_ok_and(|json| json.len() <= MAX_FILE_SIZE))
+}
+
+/// Returns the files in the project directory that `project` was loaded from, for the recovery of a lost
+/// server. `files` are those of its secrets and configs. Warns about the files that do not fit.
+pub fn project_files(
+    project: &Project,
+    files: &BTreeMap<String, HostFile>,
+    context: &Context,
+) -> BTreeMap<String, ProjectFile> {
+    let (mut kept, mut size) = (BTreeMap::new(), 0);
+    for path in project.locations.inputs.iter().chain(files.keys()).filter(|it| is_below(it, &project.dir)) {
+        let Some(found) = std::fs::metadata(path).ok().filter(|it| it.is_file()) else { continue };
+        let needed = path.len() as u64 + found.len().div_ceil(3) * 4;
+        match std::fs::read(path) {
+            Ok(content) if size + needed <= MAX_PROJECT_FILES_SIZE as u64 => {
+                let (uid, gid, mode) = (found.uid(), found.gid(), found.mode() & 0o777);
+                kept.insert(path.clone(), ProjectFile { data: DataSpec::encoded(&content), uid, gid, mode });
+                size += needed;
+            }
+            _ => context
+                .warn(format!("{path} is too large or unreadable, so a recovery will not bring it back")),
+        }
+    }
+    kept
 }
 
 fn request(project: &Project) -> Request {

@@ -222,6 +222,12 @@ impl Up<'_> {
             let (given, files) = (options.origin.file.as_ref(), &self.facts.files);
             let compose = compose_file::to_store(&self.loaded, given, files, &application.secrets);
             request.release_files = ReleaseFiles { compose, build_log: self.build_log.clone() };
+            let has_backups =
+                request.services.values().any(|it| it.spec.enables(gantry_model::backup::LABEL));
+            // A checkout or a download is not the user's directory.
+            if has_backups && self.facts.is_local && options.origin.text == self.loaded.dir {
+                request.project_files = compose_file::project_files(&self.loaded, files, context);
+            }
         }
         deployments.submit(DeployRequest { replace: if_running == IfRunning::Cancel, ..request }).await
     }

@@ -5,6 +5,7 @@
 //! - [`faults`] coordinates fault injection across nodes.
 //! - [`fleet`] upgrades and reboots nodes, rebalances services and replaces lost managers.
 //! - [`node_pools`] creates and deletes machines.
+//! - [`recovery`] restores the images and services of a lost cluster.
 //! - [`removals`] deletes what removed applications leave behind.
 //! - [`state_backup`] backs up the cluster state.
 //! - [`update_spans`] exports service updates as tracing spans.
@@ -18,6 +19,7 @@ pub mod faults;
 pub mod fleet;
 pub mod node_pools;
 mod process_group;
+pub mod recovery;
 pub mod removals;
 pub mod state_backup;
 pub mod update_spans;

@@ -91,7 +91,8 @@ impl Controller for NodePoolController {
         });
         let is_complete =
             state.resources().all::<NodePool>().all(|it| self.reports.contains_key(&it.metadata.name));
-        if is_complete && self.round.running().next().is_none() {
+        // The machines are those of the old cluster.
+        if is_complete && !state.is_recovering() && self.round.running().next().is_none() {
             let plan = node_pool::plan(state, &self.reports, &needed, now, &mut ids);
             (step.changes, step.effects) = (plan.changes, plan.create);
         }

@@ -13,7 +13,8 @@
 //! - `handover` transfers process state to a successor, and `volume_moves` and `volume_standbys` copy
 //!   volumes between nodes.
 //! - `cluster_volumes` calls CSI drivers.
-//! - `operation` runs the steps of plans, and [`restic`] reads and writes backups.
+//! - `operation` runs the steps of plans, and [`restic`] reads and writes backups. [`image_backup`] does
+//!   so for images without a registry.
 //! - [`faults`] runs fault injectors.
 //!
 //! # Invariants
@@ -48,6 +49,7 @@ mod handover;
 mod hooks;
 pub mod host_actions;
 mod http_ingress;
+pub mod image_backup;
 mod init_containers;
 mod one_off;
 mod operation;

@@ -72,7 +72,7 @@ impl Puller {
         Self { images, registries: Arc::new(registries), peers: Mutex::default(), pulling: Locks::default() }
     }
 
-    pub(crate) fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Arc<Store> {
         &self.images
     }
 
@@ -178,7 +178,7 @@ impl Puller {
     }
 
     /// If the image `id` is missing, gets it from another node. `name` may be empty.
-    async fn ensure_by_id(&self, id: &str, name: &str) -> Result<(), PullError> {
+    pub(crate) async fn ensure_by_id(&self, id: &str, name: &str) -> Result<(), PullError> {
         let _first = self.turn(id).await;
         let options = self.options(None);
         if self.in_use(id, &options).is_some() {

@@ -287,6 +287,15 @@ impl Restic {
         self.check("dump", child.wait_with_output().await?).map(drop)
     }
 
+    /// Returns the file `name` of the snapshot with this ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if restic does.
+    pub async fn read(&self, snapshot: &str, name: &str) -> Result<Vec<u8>> {
+        self.run("dump", ["--no-lock", snapshot, name]).await
+    }
+
     /// Returns the snapshots of the repository's own origin, oldest first.
     pub(crate) async fn own_snapshots(&self) -> Result<Vec<Snapshot>> {
         let mut snapshots = self.snapshots().await?;

@@ -72,7 +72,7 @@ pub use nodes::{
 pub use planning::{affinity, plan, reservation, subnet};
 pub use requests::{edit, error, find, kinds, reserved_ports, validate, write};
 pub use security::{acme, revocation};
-pub use stateful::{backup, member, plan_spec};
+pub use stateful::{backup, member, plan_spec, recovery};
 pub use storage::{cluster_volume, volume, volume_move, volume_standby};
 pub use store::{change, ids, index, init, object, resource, settings, state};
 pub use tenancy::{offer, qos_class, team};

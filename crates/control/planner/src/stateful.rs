@@ -4,3 +4,4 @@ pub mod backup;
 pub mod member;
 pub mod plan_spec;
 pub(crate) mod plan_status;
+pub mod recovery;

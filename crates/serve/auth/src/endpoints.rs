@@ -126,7 +126,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/services/{id}/backups/verify", On(Operate, ResourceParam::Service)),
     // The backups may be those of a removed service that had the same name.
     ("POST /gantry/services/{id}/restore", Everything),
-    ("POST /gantry/backups/init", Everything),
+    ("POST /gantry/backups/init /gantry/backups/recover /gantry/backups/recovery", Everything),
     ("GET /tasks/{id}", On(Read, ResourceParam::Task)),
     ("GET /tasks/{id}/logs", On(Logs, ResourceParam::Task)),
     ("POST /gantry/tasks/{id}/move", On(Operate, ResourceParam::Task)),

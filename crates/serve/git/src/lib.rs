@@ -122,7 +122,7 @@ impl Controller for GitController {
             repositories.get::<GitRepository>(&check.name).is_some_and(|it| it.metadata.id == *id)
         });
         let mut step = Step { changes: Vec::new(), effects: Vec::new(), wake_at: None };
-        for repository in repositories.all::<GitRepository>() {
+        for repository in repositories.all::<GitRepository>().filter(|_| !state.is_recovering()) {
             let (id, name) = (&repository.metadata.id, &repository.metadata.name);
             if self.tasks.running().any(|running| running == id) {
                 continue;

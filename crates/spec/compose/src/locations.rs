@@ -11,6 +11,8 @@ use std::sync::Arc;
 pub struct Locations {
     tree: Arc<Node>,
     files: Arc<[String]>,
+    /// The paths of all files that the loader has read, such as included files and env files.
+    pub inputs: Arc<[String]>,
 }
 
 /// Locations do not affect project equality.
@@ -28,7 +30,7 @@ impl fmt::Debug for Locations {
 
 impl Locations {
     pub(crate) fn new(tree: Node, files: &[String]) -> Locations {
-        Locations { tree: Arc::new(tree), files: files.into() }
+        Locations { tree: Arc::new(tree), files: files.into(), inputs: Arc::default() }
     }
 
     /// Returns the source location of a key such as `services.web.ports[1]`. If the key does not appear in

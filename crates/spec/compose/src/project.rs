@@ -11,6 +11,8 @@ use crate::request::{Host, Request};
 use crate::resolve::{self, Base};
 use crate::tree::Node;
 use crate::{consistency, files, normalize, path, select};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 /// A loaded project with its warnings.
 #[derive(Debug, Clone, PartialEq)]
@@ -28,9 +30,31 @@ pub struct LoadedProject {
 /// Fails if a file is missing or malformed, a required variable is unset, the project is inconsistent, or a
 /// size limit is exceeded. See [`Cause`] for details.
 pub fn load(request: &Request, host: &dyn Host) -> Result<LoadedProject, Error> {
-    let loader = loader(host, Interpolation::Replace);
-    let project = project(request, &loader).map_err(|fault| locate(fault, &loader))?;
+    let host = RecordingHost { inner: host, paths: RefCell::default() };
+    let loader = loader(&host, Interpolation::Replace);
+    let mut project = project(request, &loader).map_err(|fault| locate(fault, &loader))?;
+    project.locations.inputs = host.paths.take().into_iter().collect();
     Ok(LoadedProject { project, unset: loader.unset.take().into_iter().collect() })
+}
+
+/// Remembers the files that were read.
+struct RecordingHost<'h> {
+    inner: &'h dyn Host,
+    paths: RefCell<BTreeSet<String>>,
+}
+
+impl Host for RecordingHost<'_> {
+    fn read(&self, path: &str) -> Result<Vec<u8>, crate::ReadError> {
+        self.inner.read(path).inspect(|_| _ = self.paths.borrow_mut().insert(path.to_owned()))
+    }
+
+    fn copy(&self, address: &str) -> Option<String> {
+        self.inner.copy(address)
+    }
+
+    fn variables(&self) -> crate::Variables {
+        self.inner.variables()
+    }
 }
 
 pub fn loader(host: &dyn Host, interpolation: Interpolation) -> Loader<'_> {

@@ -5,6 +5,7 @@ use gantry_model::backup::{BackupCoverage, BackupView};
 use gantry_model::member::MemberView;
 use gantry_model::plan::PlanView;
 use gantry_resources::backup_config::BackupConfig;
+use gantry_resources::recovery::{RecoverRequest, RecoveryStatus, RecoveryUpdate};
 
 endpoints! {
     /// Lists the members of a stateful service.
@@ -93,4 +94,11 @@ endpoints! {
     /// Opens the repository of the cluster state at a backup destination, and creates it unless the
     /// destination is read-only. Does not store the configuration.
     InitBackups: POST "/gantry/backups/init" {} body(BackupConfig) -> 204 Empty;
+
+    /// Recovers a lost cluster on a node that is in no cluster, and returns the plan. The managers carry it
+    /// out, and record the progress in the resource `recovery`.
+    RecoverCluster: POST "/gantry/backups/recover" {} body(RecoverRequest) -> 200 Json<RecoveryStatus>;
+
+    /// Assigns new nodes to the old ones of a recovery, retries its failures, or confirms it.
+    UpdateRecovery: POST "/gantry/backups/recovery" {} body(RecoveryUpdate) -> 204 Empty;
 }

@@ -70,6 +70,36 @@ pub struct Application {
     pub is_rollback: bool,
     /// The W3C trace context of the request, or empty.
     pub trace: String,
+    /// The files that the Compose project was last loaded from, by absolute path. They are kept only for an
+    /// application with backups, for its recovery. Never returned by the API.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub project_files: BTreeMap<String, ProjectFile>,
+}
+
+/// The maximum size of an application's [`ProjectFile`]s, in bytes after encoding.
+pub const MAX_PROJECT_FILES_SIZE: usize = 256 << 10;
+
+/// A Compose file, or a file with variables, a secret or a config that one refers to.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ProjectFile {
+    /// The content, in base64.
+    pub data: String,
+    /// The ID of the owner.
+    #[serde(rename = "UID")]
+    pub uid: u32,
+    /// The ID of the group.
+    #[serde(rename = "GID")]
+    pub gid: u32,
+    /// The permission bits.
+    pub mode: u32,
+}
+
+/// Omits the content.
+impl fmt::Debug for ProjectFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ProjectFile")
+    }
 }
 
 impl Resource for Application {
@@ -83,12 +113,13 @@ impl Resource for Application {
         from_value(spec)
     }
 
-    /// Removes the secret key and the service specs from an application's spec. The service specs are removed
-    /// because they contain registry credentials, and because reading a service requires a permission on that
-    /// service.
+    /// Removes the secret key, the project's files and the service specs from an application's spec. The
+    /// service specs are removed because they contain registry credentials, and because reading a service
+    /// requires a permission on that service.
     fn redact(spec: &mut Value) {
         let Some(spec) = spec.as_object_mut() else { return };
         spec.remove("SecretKey");
+        spec.remove("ProjectFiles");
         let services = spec.get_mut("Services").and_then(Value::as_object_mut);
         let services = services.into_iter().flat_map(|all| all.values_mut()).filter_map(Value::as_object_mut);
         services.for_each(|service| drop(service.remove("Spec")));

@@ -64,6 +64,8 @@ pub struct BackupStatus {
     pub attempted_at: Option<Time>,
     /// When a backup last succeeded.
     pub succeeded_at: Option<Time>,
+    /// A hash of the services' latest backups that the latest attempt has recorded.
+    pub recorded_backups: String,
     /// Why the latest attempt failed. Empty if it succeeded.
     pub error: String,
 }

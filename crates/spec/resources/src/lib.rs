@@ -37,6 +37,7 @@ pub mod node_pool;
 pub mod node_rollout;
 mod raw;
 pub mod rebalance;
+pub mod recovery;
 pub mod release;
 mod release_files;
 pub mod removal;

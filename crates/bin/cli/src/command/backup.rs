@@ -1,5 +1,7 @@
 //! `gantry backup …`
 
+mod recover;
+
 use super::settings::Listing;
 use super::{plan, prompt};
 use crate::context::Context;
@@ -32,10 +34,14 @@ pub enum Backup {
         /// Service name or ID
         service: String,
     },
-    /// Accept a service's current data, after its backups have paused or shrunk
+    /// Accept a service's current data after its backups have paused or shrunk, or end a recovery
     Confirm {
+        /// Confirm that the old cluster is gone, and resume what `gantry backup recover` has paused
+        #[arg(long, conflicts_with = "service")]
+        recovery: bool,
         /// Service name or ID
-        service: String,
+        #[arg(required_unless_present = "recovery")]
+        service: Option<String>,
     },
     /// Back up a service now
     Create {
@@ -57,6 +63,8 @@ pub enum Backup {
         /// Service name or ID
         service: Option<String>,
     },
+    /// Recover a lost server or cluster on this machine, or continue a recovery
+    Recover(recover::Arguments),
     /// Replace the data of a service with a backup
     Restore {
         /// Exit immediately instead of waiting for the restore
@@ -146,7 +154,9 @@ impl Backup {
                 table::line(&format!("Verifying {}", describe(&chosen)));
                 plan::follow(&service, "backup-verify", detach, context).await
             }
-            Self::Confirm { service } => {
+            Self::Recover(arguments) => recover::run(arguments, context).await,
+            Self::Confirm { service: None, .. } => recover::confirm(context).await,
+            Self::Confirm { service: Some(service), .. } => {
                 context.client.call(ConfirmBackups { id: service.clone() }).await?;
                 table::line(&service);
                 Ok(())
@@ -231,6 +241,12 @@ fn write_password(path: &Path) -> Result<()> {
     written.map_err(Error::io(format!("write {}", path.display())))
 }
 
+/// Returns the credentials for an S3 destination from the environment variables that have `prefix`.
+fn s3_variables(destination: &str, prefix: &str) -> BTreeMap<String, String> {
+    let keys = VARIABLES.into_iter().filter(|_| destination.starts_with("s3:"));
+    keys.filter_map(|key| Some((key.to_owned(), std::env::var(format!("{prefix}{key}")).ok()?))).collect()
+}
+
 async fn init(
     Init { password_file, read_only, name, schedule, destination }: Init,
     context: &Context,
@@ -243,10 +259,7 @@ async fn init(
             password_file.display()
         );
     }
-    let variables = |prefix: &str| -> BTreeMap<String, String> {
-        let keys = VARIABLES.into_iter().filter(|_| destination.starts_with("s3:"));
-        keys.filter_map(|key| Some((key.to_owned(), std::env::var(format!("{prefix}{key}")).ok()?))).collect()
-    };
+    let variables = |prefix| s3_variables(&destination, prefix);
     let name = name.unwrap_or_else(|| NAME.to_owned());
     let config = BackupConfig {
         password: read_password(&password_file)?,

@@ -530,7 +530,7 @@ impl Addresses {
     }
 
     /// Returns the addresses for single-node mode, which has no network listener.
-    fn single_node() -> Self {
+    pub fn single_node() -> Self {
         let address = Ipv4Addr::LOCALHOST;
         Self {
             listen: None,

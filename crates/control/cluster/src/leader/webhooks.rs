@@ -42,7 +42,7 @@ impl Controller for JobWebhooks {
     fn plan(&mut self, state: &State, mut busy: BTreeSet<ServiceId>, now: Timestamp) -> Step<Arc<Run>> {
         let mut runs: Vec<Arc<Run>> = state.unnotified_runs().cloned().collect();
         runs.sort_unstable_by_key(|run| run.number);
-        runs.retain(|run| busy.insert(run.job_id.clone()));
+        runs.retain(|run| !state.is_recovering() && busy.insert(run.job_id.clone()));
         Step::polling(runs, now, POLL_INTERVAL)
     }
 

@@ -14,8 +14,10 @@ use crate::state::State;
 use crate::table::{Keyed, Table};
 use crate::{cluster_volume, volume, volume_move, volume_standby};
 use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::job::is_job;
 use gantry_model::node::Node;
 use gantry_resources::Resource as _;
+use gantry_resources::recovery::DisasterRecovery;
 use gantry_resources::volume::Volume;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -150,7 +152,8 @@ impl Planner {
         let is_new = self.memory.is_none();
         let memory = self.memory.get_or_insert_with(|| PlanCache::from_state(base));
         let mut due = memory.due(draft);
-        if is_new || draft.state.indexes.networks_touched != memory.networks_touched {
+        let has_recovered = !base.resources.changes(&memory.resources, DisasterRecovery::KIND).is_empty();
+        if is_new || has_recovered || draft.state.indexes.networks_touched != memory.networks_touched {
             due.extend(memory.begin_anew(&draft.state));
         }
         due.extend(memory.portion(draft.now.timestamp()));
@@ -277,6 +280,9 @@ fn one_service(draft: &mut Draft<'_>, id: &ServiceId) {
     };
     if let Err(reason) = allocate_endpoint(draft, &service) {
         draft.block(id, reason);
+    }
+    if draft.state.is_recovering() && (service.spec.mode.is_job() || is_job(&service.spec)) {
+        return;
     }
     volume::observe(draft, id);
     if let Some(service) = draft.state.service(id).cloned() {

@@ -11,6 +11,7 @@ use gantry_model::service::{
 };
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
+use gantry_resources::application::{give_containers, take_containers};
 use jiff::Timestamp;
 use std::mem::discriminant;
 
@@ -41,6 +42,17 @@ pub fn service_updated(
     }
     let staged = staging::after_write(service, &spec);
     with_spec(service, spec, staged, now)
+}
+
+/// Returns `service` started or stopped, as by `gantry start` and `gantry stop`.
+pub(crate) fn service_switched(service: &Service, runs: bool, now: Timestamp) -> Service {
+    let mut spec = service.spec.clone();
+    match runs {
+        _ if runs != spec.is_stopped() => return service.clone(),
+        true => give_containers(&mut spec, service.previous_spec.as_deref()),
+        false => take_containers(&mut spec),
+    }
+    service_updated(service, service.version, spec, now).unwrap_or_else(|_| service.clone())
 }
 
 /// Returns `service` updated to the `spec` of an earlier release. Whatever the update strategy, this starts a

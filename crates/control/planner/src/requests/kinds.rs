@@ -25,6 +25,7 @@ use gantry_resources::git_repository::GitRepository;
 use gantry_resources::node_pool::NodePool;
 use gantry_resources::node_rollout::NodeRollout;
 use gantry_resources::rebalance::Rebalance;
+use gantry_resources::recovery::DisasterRecovery;
 use gantry_resources::release::Release;
 use gantry_resources::removal::Removal;
 use gantry_resources::reservation::Reservation;
@@ -54,6 +55,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Class>(),
     Kind::new::<Quota>(),
     Kind::new::<Rebalance>(),
+    Kind::new::<DisasterRecovery>(),
     Kind::new::<Release>(),
     Kind::new::<Removal>(),
     Kind::new::<Reservation>(),
@@ -109,6 +111,10 @@ impl Admission for BackupConfig {
 }
 
 impl Admission for BackupHistory {
+    const IS_MANAGED: bool = true;
+}
+
+impl Admission for DisasterRecovery {
     const IS_MANAGED: bool = true;
 }
 

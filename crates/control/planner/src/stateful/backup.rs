@@ -13,6 +13,8 @@ use gantry_model::backup::{
     BackupCoverage, BackupHealth, BackupRef, BackupView, DUMP, FILES, Repository, replica_source,
 };
 use gantry_model::container::{Mount, clean_path};
+use gantry_model::digest::Digest;
+use gantry_model::image_transfer::is_id;
 use gantry_model::node::NodeRole;
 use gantry_model::plan::{OperationKind, PlanState};
 use gantry_model::service::{LABEL_STACK, Service};
@@ -24,6 +26,9 @@ use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource, from_value};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// How to end what a recovery has paused.
+pub const RECOVERY_REMEDY: &str = "Once the old cluster is gone, run `gantry backup confirm --recovery`";
 
 /// Returns the settings of a service that has backups.
 pub(crate) fn settings<'s>(state: &'s State, service: &Service) -> Option<&'s BackupSpec> {
@@ -182,7 +187,11 @@ pub(crate) fn follow_move(state: &State, records: &[RawResource]) -> Vec<RawReso
 
 /// Returns why a service's backups are paused until a user restores one or confirms the data.
 pub fn pause_reason(state: &State, service: &Service) -> Option<&'static str> {
-    let history = settings(state, service).and_then(|_| history(state, service))?;
+    settings(state, service)?;
+    if state.is_recovering() {
+        return Some("the cluster was recovered, and the old one may still run");
+    }
+    let history = history(state, service)?;
     match history.state {
         OriginState::Recovered => {
             Some("the cluster was restored on a new machine, and the old one may still run")
@@ -198,6 +207,7 @@ pub fn pause_remedy(state: &State, service: &Service) -> String {
     let name = &service.spec.name;
     let confirm = format!("To back up the current data from now on, run `gantry backup confirm {name}`");
     match history(state, service).map(|history| history.state) {
+        _ if state.is_recovering() => RECOVERY_REMEDY.to_owned(),
         Some(OriginState::Recovered) => confirm,
         _ => format!("To get the old data back, run `gantry backup restore {name}`. {confirm}"),
     }
@@ -214,6 +224,9 @@ pub(crate) fn obstacle(state: &State, service: &Service) -> Option<String> {
 
 /// Returns the change that confirms a service's current data.
 pub(crate) fn confirm(state: &State, service: &Service) -> Result<Change, ValidationError> {
+    if state.is_recovering() {
+        return Err(ValidationError::Precondition(format!("the cluster was recovered. {RECOVERY_REMEDY}")));
+    }
     let is_paused = pause_reason(state, service).is_some();
     let stored = state.resources().get::<BackupHistory>(&repository_path(&service.spec));
     let has_shrunk = |history: &BackupHistory| history.latest().is_some_and(|it| it.shrunk_from.is_some());
@@ -248,6 +261,29 @@ pub fn after_recovery(state: &State, now: Timestamp) -> Vec<Change> {
     histories.chain(configs).map(|resource| Change::force(resource.into())).collect()
 }
 
+/// Returns a hash of the services' latest backups. A recovery trusts only the backups that the state lists,
+/// so the state is backed up again whenever this changes.
+pub fn latest_backups_hash(state: &State) -> String {
+    let all = state.resources().all::<BackupHistory>();
+    let latest = all.filter_map(|it| Some(format!("{} {}\n", it.metadata.name, it.spec.latest()?.id)));
+    let text = String::from_iter(BTreeSet::from_iter(latest));
+    if text.is_empty() { text } else { Digest::from_content(text.as_bytes()).hex() }
+}
+
+/// Returns the name of each image that no registry has, by ID. With `is_current`, leaves out those that only
+/// a rollback needs.
+pub fn local_images(state: &State, is_current: bool) -> BTreeMap<String, String> {
+    let specs = crate::usage::specs(state).filter(|(_, runs)| *runs || !is_current);
+    let mut images = BTreeMap::new();
+    for container in specs.filter_map(|(spec, _)| spec.task_template.container_spec.as_ref()) {
+        for id in container.images().filter(|image| is_id(image)) {
+            let name = if id == container.image_id { container.image.as_str() } else { "" };
+            images.entry(id.to_owned()).or_insert_with(|| name.to_owned());
+        }
+    }
+    images
+}
+
 /// Returns the repository that a task's operation uses, with the credentials that its node may have.
 pub(crate) fn repository(state: &State, task: &Task, kind: &OperationKind) -> Option<Repository> {
     if let Some(backup) = kind.restored() {
@@ -257,6 +293,8 @@ pub(crate) fn repository(state: &State, task: &Task, kind: &OperationKind) -> Op
     let (config, service) = (destination(state)?, state.service(&task.service_id)?);
     let repository = Repository {
         cluster: state.cluster()?.cluster.id.to_string(),
+        // Even a lock would hold up the old cluster's backups.
+        read_only: config.read_only || state.is_recovering(),
         origin: history(state, service).map(|history| history.origin.clone()).unwrap_or_default(),
         ..config.repository(repository_path(&service.spec))
     };

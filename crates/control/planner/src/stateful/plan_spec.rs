@@ -37,6 +37,8 @@ pub const SCALE: &str = "scale";
 
 /// How long one step may run on a node, unless the service sets a timeout.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_hours(1);
+/// After this many scheduled checks, all data of a repository has been read.
+pub const CHECK_PARTS: u32 = 14;
 /// When repositories are checked, unless the service has its own schedule.
 const DEFAULT_CHECK_SCHEDULE: &str = "0 5 * * *";
 /// The delay before a failed backup of the cluster state is retried.

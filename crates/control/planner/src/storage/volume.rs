@@ -268,6 +268,11 @@ pub fn service_records(state: &State, service: &Service) -> BTreeSet<String> {
     tasks.chain([&first]).flat_map(|task| record_names(state, task)).collect()
 }
 
+/// Returns the names of the records of the replica in `slot`. Some may not exist.
+pub(crate) fn slot_records(state: &State, service: &Service, slot: u64) -> Vec<String> {
+    record_names(state, &Task { slot, ..first_task(state, &service.spec) })
+}
+
 /// Returns whether a task has created any of the volumes of the replica in `slot`.
 pub(crate) fn has_data(state: &State, service: &Service, slot: u64) -> bool {
     let task = Task { slot, ..first_task(state, &service.spec) };

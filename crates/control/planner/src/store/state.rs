@@ -24,6 +24,8 @@ use gantry_model::service::{PortConfig, PublishMode, Service, Version};
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
 use gantry_rbac::record::Entry;
+use gantry_resources::Resource as _;
+use gantry_resources::recovery::DisasterRecovery;
 use gantry_resources::{RawResource, ResourceKey};
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -303,6 +305,12 @@ impl State {
         next.index = index;
         *self = next;
         Ok(())
+    }
+
+    /// Returns whether the cluster was recovered from backups, and the old one may still run. It must then
+    /// change nothing outside itself, because this may be a drill.
+    pub fn is_recovering(&self) -> bool {
+        !self.resources().of_kind(DisasterRecovery::KIND).is_empty()
     }
 
     /// Returns the state that applying a batch would produce, so that a caller can base further changes on

@@ -129,6 +129,9 @@ pub fn submit(
     if let Some(key) = Some(secret_key(state, name)).filter(|key| !key.0.is_empty()) {
         spec.secret_key = key;
     }
+    if let Some(old) = state.resources().get::<Application>(name).filter(|_| spec.project_files.is_empty()) {
+        spec.project_files.clone_from(&old.spec.project_files);
+    }
     // Write the pins in the same batch, so no task is placed before they exist.
     let mut ids = Ids::new(*Digest::from_content(id.as_str().as_bytes()).as_bytes());
     let pins = pin::plan(state, name, &spec, &submission.origin, now, &mut ids);

@@ -1,5 +1,7 @@
 //! The endpoints for members, plans and backups.
 
+mod recovery;
+
 use super::jobs::refused;
 use crate::daemon::Shared;
 use crate::routing::Routes;
@@ -38,6 +40,8 @@ pub(super) fn routes() -> Routes {
         .endpoint(restore)
         .endpoint(verify)
         .endpoint(init)
+        .endpoint(recovery::recover)
+        .endpoint(recovery::update)
 }
 
 async fn members(

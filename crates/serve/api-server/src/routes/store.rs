@@ -27,7 +27,7 @@ pub(super) fn routes() -> Routes {
 }
 
 /// Runs `work` to completion even if the client disconnects.
-async fn to_the_end<T: Send + 'static>(
+pub(super) async fn to_the_end<T: Send + 'static>(
     work: impl Future<Output = gantry_cluster::Result<T>> + Send + 'static,
 ) -> Result<T, ApiError> {
     let outcome = gantry_task::spawn(work)

@@ -19,7 +19,7 @@ const OVERDUE_AFTER: Duration = Duration::from_hours(1);
 const DRAIN_PENDING_SECS: u64 = 60;
 
 pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
-    let mut alerts = Vec::from_iter(state_backup(state, now.into()));
+    let mut alerts = Vec::from_iter(recovery(state).or_else(|| state_backup(state, now.into())));
     for service in state.persistent_services().filter(|service| !service.plans.is_empty()) {
         alerts.extend(plans::views(service).filter_map(|view| of_plan(service, view, now.into())));
         alerts.extend(of_data(state, service));
@@ -82,7 +82,7 @@ fn of_plan(service: &Service, PlanView { plan, step, .. }: PlanView, now: Time) 
 
 /// Returns an alert if a service's data is not what its backups had.
 fn of_data(state: &State, service: &Service) -> Option<Alert> {
-    let name = service.plan(BACKUP).map(|_| &service.spec.name)?;
+    let name = service.plan(BACKUP).filter(|_| !state.is_recovering()).map(|_| &service.spec.name)?;
     if let Some(reason) = backup::pause_reason(state, service) {
         let alert = Alert::new("BackupPaused", Severity::Critical, name);
         let summary = format!("The backups of service {name} are paused, because {reason}.");
@@ -99,6 +99,14 @@ fn of_data(state: &State, service: &Service) -> Option<Alert> {
                  backup create {name}`. If the data has shrunk on purpose, run `gantry backup confirm {name}`"
             )),
     )
+}
+
+fn recovery(state: &State) -> Option<Alert> {
+    let alert =
+        state.is_recovering().then(|| Alert::new("RecoveryUnconfirmed", Severity::Critical, "cluster"))?;
+    let summary =
+        "The cluster was recovered. Its backups, jobs, Git deployments and notifications are paused.";
+    Some(alert.summary(summary).advice(backup::RECOVERY_REMEDY))
 }
 
 fn state_backup(state: &State, now: Time) -> Option<Alert> {

@@ -17,7 +17,8 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
 /// Notifies every webhook of the firing and resolved alerts in the background.
 pub fn notify(monitor: &Monitor, begun: Vec<Alert>, ended: Vec<Alert>, now: Timestamp) {
     let hooks = &monitor.settings.alert_webhooks;
-    if hooks.is_empty() {
+    // A drill must not page anyone.
+    if hooks.is_empty() || monitor.cluster.known_state().is_some_and(|state| state.is_recovering()) {
         return;
     }
     // Every manager sees the cluster alerts, but only the leader sends them. If there is no leader, all

@@ -1,6 +1,6 @@
 //! Request and response types for the endpoints under `/gantry/applications`.
 
-use super::{Component, SecretKey};
+use super::{Component, ProjectFile, SecretKey};
 use crate::release_files::ReleaseFiles;
 use gantry_model::fault::FaultSpec;
 use gantry_model::network::NetworkSpec;
@@ -46,6 +46,10 @@ pub struct DeployRequest {
     /// The Compose file and build log to store with the release.
     #[serde(skip_serializing_if = "ReleaseFiles::is_empty")]
     pub release_files: ReleaseFiles,
+    /// The files that the project was loaded from, by absolute path, for the recovery of a lost server. They
+    /// are ignored unless the user is an administrator, because a recovery writes them as root.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub project_files: BTreeMap<String, ProjectFile>,
     /// The keys of the services whose `NAME:TAG@DIGEST` was resolved from the tag, so that a redeployment may
     /// resolve it again.
     pub tracked_images: BTreeSet<String>,

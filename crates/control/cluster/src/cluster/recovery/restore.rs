@@ -13,7 +13,7 @@ use crate::node::Node;
 use crate::store::store_dir::Description;
 use gantry_model::id::NodeId;
 use gantry_model::node::{self, Availability, NodeRole};
-use gantry_model::store::RestoreRequest;
+use gantry_model::store::{RestoreRequest, StoreSpec};
 use gantry_planner::kinds::KINDS;
 use gantry_planner::table::{Keyed, Table};
 use gantry_planner::usage::KEPT_KINDS;
@@ -22,6 +22,7 @@ use gantry_rbac::Policy;
 use gantry_resources::Resource as _;
 use gantry_resources::node_rollout::NodeRollout;
 use gantry_resources::rebalance::Rebalance;
+use gantry_resources::recovery::{RecoverRequest, RecoveryStatus};
 use gantry_resources::removal::Removal;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
@@ -151,6 +152,54 @@ impl Cluster {
             }
         }
         Ok(recovery)
+    }
+
+    /// Decrypts a backup, and returns its state and its time.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store key is wrong or the backup is corrupt.
+    pub async fn read_backup(backup: Vec<u8>, key: &str) -> Result<(State, Timestamp)> {
+        let key = StoreKey::parse(key)?;
+        blocking(move || Backup::read(&backup, &key)).await.map(|backup| (backup.state, backup.made_at))
+    }
+
+    /// Makes this node the only node of a cluster that recovers `state` as `status` says.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is in a cluster, an address is invalid, or the node fails to start.
+    pub async fn recover_from_backups(
+        &self,
+        mut state: State,
+        status: RecoveryStatus,
+        request: &RecoverRequest,
+    ) -> Result<()> {
+        let _changing = self.shared.changing.lock().await;
+        if !matches!(self.membership(), Membership::Outside) {
+            return Err(Error::precondition(
+                "this node is already in a cluster. Recover on a new machine, or run `gantry swarm leave --force` \
+                 first, which removes this node's services",
+            ));
+        }
+        let addresses = match state.nodes().len() == 1 && request.advertise_addr.is_empty() {
+            true => Addresses::single_node(),
+            false => Addresses::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)?,
+        };
+        if request.dry_run {
+            return Ok(());
+        }
+        let (id, now) = (NodeId::from_random(crate::manager::writes::random()?), Timestamp::now());
+        drop_operations(&mut state)?;
+        let mut changes = gantry_planner::backup::after_recovery(&state, now);
+        let node = new_node(id.clone(), NodeRole::Manager, Availability::Active);
+        changes.push(Change::create(Object::Node(Box::new(node))));
+        apply(&mut state, &changes)?;
+        let changes = gantry_planner::recovery::begin(&state, status, &request.destination, &id, now);
+        apply(&mut state, &changes)?;
+        // The old cluster may still use its etcd.
+        let place = Description::asked(&StoreSpec::default(), StoreKey::from_state(&state)?)?;
+        self.enter_with(&state, &id, addresses, place).await
     }
 
     /// Starts this node as the first manager of a new store generation. The membership settings are written

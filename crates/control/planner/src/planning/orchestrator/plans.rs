@@ -14,6 +14,7 @@ mod request;
 mod restore;
 mod step;
 
+pub(crate) use request::recover;
 pub use request::{apply, reset};
 
 use crate::draft::Draft;
@@ -87,6 +88,7 @@ fn follow_definitions(draft: &mut Draft<'_>, service: &mut Service, specs: Optio
 /// Returns whether a plan whose scheduled time has come is to run.
 fn has_work(state: &State, service: &Service, work: &Work) -> bool {
     match work {
+        _ if state.is_recovering() => false,
         Work::Phases(_) => true,
         Work::Backup(_) => crate::backup::obstacle(state, service).is_none(),
         Work::Check | Work::Verify => crate::backup::latest(state, service).is_some(),
@@ -249,8 +251,16 @@ fn finish(draft: &mut Draft<'_>, service: &mut Service, index: usize) {
         plan.state = PlanState::Failed;
     } else {
         (plan.state, plan.succeeded_at, plan.due_since) = (PlanState::Complete, Some(draft.now), None);
+        let is_recovery = restore::is_recovery(plan);
         if plan.name == RESTORE {
             restore::record(draft, service);
+        }
+        if is_recovery {
+            // The replicas are no longer held, and must wait for the data of the other services.
+            *service = crate::edit::service_switched(service, false, draft.now.timestamp());
+            for task in Vec::from_iter(draft.state.tasks_of_service(&service.id).cloned()) {
+                draft.desire(&task, TaskState::Remove);
+            }
         }
     }
 }

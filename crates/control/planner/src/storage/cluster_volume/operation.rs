@@ -67,6 +67,10 @@ fn due(volume: Stored<'_>) -> Vec<CsiOperation> {
 
 /// Returns the node that calls the driver for an operation, or `None` if no suitable node is up.
 fn caller(state: &State, volume: Stored<'_>, operation: &CsiOperation) -> Option<NodeId> {
+    if state.is_recovering() {
+        // The old cluster may still have the volume attached.
+        return None;
+    }
     let is_up = |node: &Node| node.status.state == NodeState::Ready;
     if matches!(operation.action, CsiAction::Mount | CsiAction::Unmount) {
         return state.node(&operation.node_id).filter(|node| is_up(node)).map(|node| node.id.clone());

@@ -33,8 +33,8 @@ use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
-    Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, Write, is_other_mode, is_part_of,
-    service_key, without_added_labels,
+    Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, MAX_PROJECT_FILES_SIZE, Write,
+    is_other_mode, is_part_of, service_key, without_added_labels,
 };
 use gantry_resources::release::{MAX_BUILD_LOG_LEN, MAX_FILE_SIZE, MAX_SOURCE_LEN, Release, ReleaseFiles};
 use std::collections::{BTreeMap, BTreeSet};
@@ -159,6 +159,14 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
         return invalid(
             "Services".to_owned(),
             &format!("a deployment may have at most {MAX_WRITES} objects"),
+        );
+    }
+    if request.project_files.iter().map(|(path, it)| path.len() + it.data.len()).sum::<usize>()
+        > MAX_PROJECT_FILES_SIZE
+    {
+        return invalid(
+            "ProjectFiles".to_owned(),
+            &format!("expected at most {MAX_PROJECT_FILES_SIZE} bytes"),
         );
     }
     if let Some(source) = &request.release_source {
@@ -703,6 +711,9 @@ impl<'a> Admission<'a> {
             ..release(request.services, &spec)
         });
         spec.prune = request.prune;
+        if principal.require_all().is_ok() {
+            spec.project_files = request.project_files;
+        }
         if !request.secret_key.0.is_empty() {
             admission::application::require(principal, self.before, name, Verb::Update)?;
             spec.secret_key = request.secret_key;

@@ -4,7 +4,7 @@ use super::build::{Steps, any, in_order};
 use crate::backup::{edit, has_replica_parts, history, host_paths, settings, siblings, volumes};
 use crate::draft::Draft;
 use crate::member;
-use crate::plan_spec::{BACKUP, BackupSpec, CHECK};
+use crate::plan_spec::{BACKUP, BackupSpec, CHECK, CHECK_PARTS};
 use crate::state::State;
 use gantry_model::backup::{BackupRef, DUMP, FILES, replica_source};
 use gantry_model::plan::{
@@ -14,8 +14,6 @@ use gantry_model::service::Service;
 use gantry_model::time::Time;
 use gantry_resources::backup_history::{BackupRecord, OriginState};
 
-/// After this many scheduled checks, all data has been read.
-const CHECK_PARTS: u32 = 14;
 /// How many expired backups a history lists while they cannot be deleted.
 const MAX_EXPIRED: usize = 500;
 

@@ -9,6 +9,7 @@ use crate::plan_spec::{BACKUP, CHECK, REPLACE, RESTORE, VERIFY, Work};
 use crate::reservation::Disk;
 use crate::state::State;
 use crate::{find, member, scheduler, volume};
+use gantry_model::backup::BackupRef;
 use gantry_model::member::StartReason;
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::plan::{Action, PlanCommand, PlanRequest, PlanState, Step, StepState};
@@ -95,6 +96,26 @@ pub fn apply(state: &State, service: &str, request: &PlanRequest, now: Timestamp
         }
     }
     Ok(vec![Change::replace(Object::Service(Box::new(service)))])
+}
+
+/// Returns `service` started with a plan that holds the replicas in `slots`, restores their volumes and host
+/// paths, and stops it again. Returns `None` if the backup has only a dump.
+pub(crate) fn recover(
+    state: &State,
+    service: &Service,
+    slots: &[u64],
+    backup: &BackupRef,
+    now: Timestamp,
+) -> Option<Service> {
+    let steps = Some(restore::recovery_steps(state, service, slots, backup, now.into()))
+        .filter(|it| !it.is_empty())?;
+    let mut started = crate::edit::service_switched(service, true, now);
+    let index = position(&mut started, RESTORE);
+    build::start(&mut started.plans[index], steps, now.into());
+    if service.spec.is_stopped() {
+        started.plans[index].held.extend(slots);
+    }
+    Some(started)
 }
 
 /// Returns the steps of a plan that the service's labels define.

@@ -1,7 +1,7 @@
 //! The steps of a restore, and those that undo it.
 
 use super::build::{Steps, any};
-use crate::backup::{edit, has_replica_parts, volumes};
+use crate::backup::{edit, has_replica_parts, host_paths, volumes};
 use crate::draft::Draft;
 use crate::index::is_live;
 use crate::member;
@@ -18,9 +18,49 @@ use gantry_resources::backup_history::OriginState;
 /// The phase that returns a service to its previous data.
 const UNDO: &str = "undo";
 
+/// The first phase of a restore that gives a service its data on a new node. There is no previous data to
+/// return to, and the service ends up stopped.
+const RECOVER: &str = "recover";
+
+fn new_id(now: Time) -> String {
+    now.timestamp().strftime("%Y%m%dT%H%M%SZ-%3f").to_string()
+}
+
+/// Returns the steps that restore the volumes and host paths of the replicas in `slots` on new nodes. There
+/// are none if the backup has only a dump.
+pub fn recovery_steps(
+    state: &State,
+    service: &Service,
+    slots: &[u64],
+    backup: &BackupRef,
+    now: Time,
+) -> Vec<Step> {
+    let (mut steps, id) = (Steps::new(service), new_id(now));
+    let mut add = |phase, action| steps.for_each(phase, slots.iter().copied(), &action);
+    let (has_files, has_parts) =
+        (!host_paths(state, service).files.is_empty(), has_replica_parts(state, service));
+    if has_files || has_parts {
+        add(RECOVER, Action::ForceStop);
+    }
+    if has_files {
+        add("restore files", Action::Execute(OperationKind::RestoreFiles(backup.clone())));
+    }
+    if has_parts {
+        add("download", Action::Execute(OperationKind::Download(backup.clone(), id.clone())));
+        add("swap", Action::Execute(OperationKind::Swap(id.clone())));
+        add("clean up", Action::Execute(OperationKind::Discard(id)));
+    }
+    steps.all
+}
+
+/// Returns whether a plan has the steps of [`recovery_steps`].
+pub fn is_recovery(plan: &Plan) -> bool {
+    plan.name == RESTORE && plan.steps.first().is_some_and(|step| step.phase == RECOVER)
+}
+
 /// Returns the steps that restore a backup. No running replica stops until all parts have been verified.
 pub fn steps(state: &State, service: &Service, spec: &BackupSpec, backup: BackupRef, now: Time) -> Vec<Step> {
-    let (mut steps, id) = (Steps::new(service), now.timestamp().strftime("%Y%m%dT%H%M%SZ-%3f").to_string());
+    let (mut steps, id) = (Steps::new(service), new_id(now));
     if let Some(command) = spec.restore_command.clone() {
         let load = Action::Execute(OperationKind::Load { backup, command, restore: id });
         steps.for_replica("restore", any(state, service).unwrap_or_default(), [load, Action::Wait]);
@@ -63,7 +103,7 @@ fn download_id(plan: &Plan) -> Option<&String> {
 /// Ends the current step of a restore of volumes with `state`, and replaces the rest with steps that return
 /// to the previous data. Returns `false` for any other plan, and for one that is being undone.
 pub fn undo(plan: &mut Plan, is_stateful: bool, state: StepState) -> bool {
-    let id = download_id(plan).filter(|_| !is_undone(plan)).cloned();
+    let id = download_id(plan).filter(|_| !is_undone(plan) && !is_recovery(plan)).cloned();
     let Some((id, current)) = id.zip(plan.current()) else { return false };
     let slots = |steps: &[Step], is_wanted: fn(&OperationKind) -> bool| {
         let found =

@@ -1,0 +1,290 @@
+//! Recovers a lost cluster from its backups (docs/guides/disaster-recovery.md).
+//!
+//! [`begin`] removes all old nodes from the restored state and stops all services. The records of their data
+//! keep naming the old nodes until the data is back, so not even a user can start a service without it by
+//! accident. [`plan`] then restores each service, and starts the applications that have all of their data.
+
+mod progress;
+
+pub use progress::plan;
+
+use crate::backup::{self, host_paths, settings, source_of};
+use crate::change::Change;
+use crate::edit::service_switched;
+use crate::error::ValidationError;
+use crate::object::{Object, ObjectRef};
+use crate::state::State;
+use crate::{find, revocation, volume};
+use gantry_model::backup::{BackupRef, BackupView};
+use gantry_model::id::{NodeId, ResourceId};
+use gantry_model::job::is_job;
+use gantry_model::service::{LABEL_STACK, Service};
+use gantry_model::task_volume::is_below;
+use gantry_resources::application::{Application, ProjectFile};
+use gantry_resources::backup_config::{self, BackupConfig, repository_path};
+use gantry_resources::recovery::{
+    DisasterRecovery, LostNode, NAME, RecoveredImage, RecoveredService, RecoveryPhase, RecoveryStatus,
+    RecoveryUpdate,
+};
+use gantry_resources::volume::Volume;
+use gantry_resources::{RawResource, Resource};
+use jiff::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
+
+type Result<T> = std::result::Result<T, ValidationError>;
+
+/// Returns the progress of the recovery, if there is one.
+pub fn status(state: &State) -> Option<&RecoveryStatus> {
+    Some(state.resources().get::<DisasterRecovery>(NAME)?.status)
+}
+
+/// Returns whether a service is paused as a job, and not stopped.
+fn is_paused(service: &Service) -> bool {
+    service.spec.mode.is_job() || is_job(&service.spec)
+}
+
+/// Returns the slots that a service has when it runs.
+fn slots(service: &Service) -> Vec<u64> {
+    if service.spec.is_stateful() {
+        return service.members.iter().map(|member| member.slot).collect();
+    }
+    let started = service_switched(service, true, Timestamp::UNIX_EPOCH);
+    (1..=started.replicas().unwrap_or_default().max(1)).collect()
+}
+
+/// Returns the records of a service's data, by name.
+fn records<'s>(state: &'s State, service: &Service) -> BTreeMap<String, &'s Volume> {
+    let names = slots(service).into_iter().flat_map(|slot| volume::slot_records(state, service, slot));
+    let with_record = |name: String| Some((name.clone(), state.resources().get::<Volume>(&name)?.spec));
+    names.filter_map(with_record).filter(|(_, record)| !record.provisional).collect()
+}
+
+/// Returns the data of a service that none of `restored` brings back.
+fn missing(state: &State, service: &Service, restored: &[&Service]) -> Vec<String> {
+    let (mut volumes, mut paths) = (BTreeSet::new(), Vec::new());
+    for other in restored {
+        let own = host_paths(state, other);
+        paths.extend(own.data.into_iter().chain(own.files));
+        let mounts = other.spec.task_template.mounts();
+        if settings(state, other).is_some_and(|spec| spec.command.is_some()) {
+            let binds = mounts.iter().filter(|it| it.r#type == "bind" && !it.read_only);
+            paths.extend(binds.map(source_of));
+        }
+        let is_read = |name: &str| mounts.iter().any(|it| it.read_only && it.source == name);
+        volumes.extend(records(state, other).into_keys().filter(|name| !is_read(Volume::name_of(name))));
+    }
+    let has_path = |path: &str| paths.iter().any(|it| is_below(path, it));
+    let is_covered =
+        |name: &String| Volume::host_path(name).map_or(volumes.contains(name), |it| has_path(&it.path));
+    let recorded = records(state, service).into_keys().filter(|name| !is_covered(name));
+    // A second writer would destroy data on shared storage, so that counts too.
+    let unrecorded = service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data());
+    let unrecorded = unrecorded.filter_map(|mount| match mount.r#type.as_str() {
+        "bind" => {
+            Some(source_of(mount)).filter(|path| !has_path(path)).map(|path| format!("host path {path}"))
+        }
+        _ if mount.is_node_bound() && !service.spec.mode.is_by_node() => None,
+        _ => Some(format!("volume {}", mount.source)),
+    });
+    Vec::from_iter(BTreeSet::from_iter(recorded.map(|name| Volume::describe(&name)).chain(unrecorded)))
+}
+
+/// Chooses a service's backup among those in its repository. Adds to `warnings` why there is none, or that
+/// there is a later one.
+fn choose(
+    state: &State,
+    service: &Service,
+    mut backups: Vec<BackupView>,
+    id: Option<&String>,
+    warnings: &mut Vec<String>,
+) -> Result<Option<BackupView>> {
+    let (name, history) = (&service.spec.name, backup::history(state, service));
+    backup::mark(state, service, history, &mut backups);
+    let latest = backups.iter().rfind(|it| it.is_current && it.complete).map(|it| it.id.clone());
+    let flag = |id: &str| format!("To restore it, use --backup {name}={id}");
+    match backup::choose(backups, history, id.map(String::as_str), None) {
+        Ok(chosen) => {
+            let later = latest.filter(|latest| id.is_none() && *latest > chosen.id);
+            warnings.extend(later.map(|later| {
+                format!("service {name} has a later backup, which the cluster state does not list as complete. {}", flag(&later))
+            }));
+            Ok(Some(chosen))
+        }
+        Err(reason) if id.is_some() => {
+            Err(ValidationError::Precondition(format!("service {name}: {reason}")))
+        }
+        Err(reason) => {
+            warnings.push(format!(
+                "service {name} gets no backup: {reason}. To choose one, use --backup {name}=ID"
+            ));
+            Ok(None)
+        }
+    }
+}
+
+/// Plans the recovery of the cluster whose state was backed up as `state`. `backups` has the contents of the
+/// repository of each service with backups, and `chosen` the IDs that a user has asked for, by service name.
+///
+/// # Errors
+///
+/// Fails if a chosen backup does not exist or is incomplete.
+pub fn prepare(
+    state: &State,
+    mut backups: BTreeMap<String, Vec<BackupView>>,
+    chosen: &BTreeMap<String, String>,
+) -> Result<RecoveryStatus> {
+    if let Some(name) = chosen.keys().find(|name| !backups.contains_key(*name)) {
+        return Err(ValidationError::Precondition(format!("the cluster had no service {name} with backups")));
+    }
+    let mut status = RecoveryStatus::default();
+    let services = state.services().sorted();
+    for service in &services {
+        let (name, spec) = (&service.spec.name, &service.spec);
+        let found = backups
+            .remove(name)
+            .map(|all| choose(state, service, all, chosen.get(name), &mut status.warnings));
+        let found = found.transpose()?.flatten();
+        let recorded = backup::history(state, service).into_iter().flat_map(|history| &history.backups);
+        let bytes =
+            recorded.filter(|it| found.as_ref().is_some_and(|found| found.id == it.id)).map(|it| it.bytes);
+        let item = RecoveredService {
+            application: spec.labels.get(LABEL_STACK).unwrap_or(name).clone(),
+            was_running: !spec.is_stopped(),
+            bytes: bytes.max().unwrap_or_default(),
+            backed_up_at: found.as_ref().map(|it| it.time),
+            backup: found.map(|BackupView { origin, id, .. }| {
+                let (destination, repository) = (backup_config::NAME.to_owned(), repository_path(spec));
+                BackupRef { destination, repository, origin, id }
+            }),
+            ..RecoveredService::default()
+        };
+        status.services.insert(name.clone(), item);
+        let constraints = spec.task_template.placement.constraints.iter();
+        let naming = constraints
+            .filter(|it| ["node.id", "node.hostname"].iter().any(|key| it.trim().starts_with(key)));
+        status
+            .warnings
+            .extend(naming.map(|it| format!("service {name} runs only on a node that meets {it}")));
+    }
+    let mut with_data = BTreeSet::new();
+    for service in &services {
+        let has_backup = |it: &&Service| status.services[&it.spec.name].backup.is_some();
+        let missing =
+            missing(state, service, &Vec::from_iter(backup::siblings(state, service).filter(has_backup)));
+        status.services.entry(service.spec.name.clone()).or_default().missing = missing;
+        with_data.extend(records(state, service).into_values().map(|record| &record.node_id));
+        with_data.extend(service.members.iter().map(|member| &member.node_id));
+    }
+    let nodes = state.nodes().iter().filter(|it| with_data.contains(&it.id) || !it.spec.labels.is_empty());
+    status.nodes.extend(nodes.map(|node| {
+        let (hostname, labels) = (node.description.hostname.clone(), node.spec.labels.clone());
+        (node.id.clone(), LostNode { hostname, labels, replacement: NodeId::default() })
+    }));
+    let images = backup::local_images(state, true).into_iter();
+    status.images.extend(images.map(|(id, name)| (id, RecoveredImage { name, error: String::new() })));
+    status.files.extend(project_files(state).into_keys().cloned());
+    Ok(status)
+}
+
+/// Returns the files of all Compose projects, except for those that are restored as a part of a bind mount.
+pub fn project_files(state: &State) -> BTreeMap<&String, &ProjectFile> {
+    let services = state.persistent_services().filter(|service| settings(state, service).is_some());
+    let paths = services.map(|service| host_paths(state, service));
+    let paths = Vec::from_iter(paths.flat_map(|paths| paths.data.into_iter().chain(paths.files)));
+    let files = state.resources().all::<Application>().flat_map(|it| &it.spec.project_files);
+    files.filter(|(file, _)| !paths.iter().any(|path| is_below(file, path))).collect()
+}
+
+/// Returns the changes that turn a restored state into that of a recovery. `own` is the ID of this node,
+/// which replaces the old node of a single server.
+pub fn begin(
+    state: &State,
+    mut status: RecoveryStatus,
+    destination: &BackupConfig,
+    own: &NodeId,
+    now: Timestamp,
+) -> Vec<Change> {
+    let old_nodes = Vec::from_iter(state.nodes().iter().filter(|node| node.id != *own));
+    if old_nodes.len() == 1 {
+        status.nodes.values_mut().for_each(|node| node.replacement = own.clone());
+    }
+    // A job that has completed must not run again.
+    let is_kept = |id| state.service(id).is_some_and(|service| is_paused(service));
+    let tasks =
+        state.tasks().iter().filter(|task| !(task.status.state.is_terminal() && is_kept(&task.service_id)));
+    let mut changes = Vec::from_iter(tasks.map(|task| Change::delete(ObjectRef::Task(task.id.clone()))));
+    for node in old_nodes {
+        changes.push(Change::delete(ObjectRef::Node(node.id.clone())));
+        changes.extend(revocation::revoke(state, &node.id, now));
+    }
+    for service in state.services().iter().filter(|service| !is_paused(service)) {
+        changes.push(Change::force(Object::Service(Box::new(service_switched(service, false, now)))));
+    }
+    for application in state.resources().all::<Application>() {
+        let mut status = application.status.clone();
+        if status.cancel("the recovery") {
+            changes.push(Change::force(application.raw.with_status(&status).into()));
+        }
+    }
+    // A provisional record stands for no data, and an earlier recovery has ended with its cluster.
+    let provisional = state.resources().all::<Volume>().filter(|it| it.spec.provisional).map(|it| it.raw);
+    let earlier = state.resources().all::<DisasterRecovery>().map(|it| it.raw);
+    changes.extend(provisional.chain(earlier).map(|raw| Change::delete(ObjectRef::Resource(raw.key()))));
+    if let Some(old) = state.resources().get::<BackupConfig>(backup_config::NAME) {
+        let is_s3 = destination.root.starts_with("s3:");
+        let config = BackupConfig {
+            prune_environment: if is_s3 { old.spec.prune_environment.clone() } else { BTreeMap::new() },
+            schedule: old.spec.schedule.clone(),
+            ..destination.clone()
+        };
+        changes.push(Change::force(old.raw.with_spec(&config).into()));
+    }
+    let resource = RawResource::new(DisasterRecovery::KIND, NAME, &DisasterRecovery {}).with_status(&status);
+    changes.push(Change::force(resource.with_id(ResourceId::parse(own.as_str()).unwrap_or_default()).into()));
+    changes
+}
+
+/// Applies a user's request to the status of the recovery.
+///
+/// # Errors
+///
+/// Fails if a node is unknown or already has another replacement, or if a service is being restored when the
+/// recovery is confirmed.
+pub fn update(state: &State, status: &mut RecoveryStatus, request: &RecoveryUpdate) -> Result<()> {
+    let refuse = |reason: String| Err(ValidationError::Precondition(reason));
+    for (old, new) in &request.nodes {
+        let new = find::node(state, new)?;
+        let known = Vec::from_iter(status.nodes.values().map(|node| node.hostname.as_str())).join(", ");
+        let mut found =
+            status.nodes.iter_mut().filter(|(id, node)| id.as_str() == old || node.hostname == *old);
+        match (found.next(), found.next()) {
+            (Some((_, node)), None)
+                if node.replacement == new.id || state.node(&node.replacement).is_none() =>
+            {
+                node.replacement = new.id.clone();
+            }
+            (Some((_, node)), None) => {
+                return refuse(format!("node {} already replaces {old}", state.hostname(&node.replacement)));
+            }
+            (None, _) => {
+                return refuse(format!("{old} is not among the old nodes with data or labels: {known}"));
+            }
+            _ => return refuse(format!("several old nodes were named {old}. Use the ID of one")),
+        }
+    }
+    if request.retry {
+        status.images.values_mut().for_each(|image| image.error.clear());
+        for item in status.services.values_mut().filter(|item| item.phase == RecoveryPhase::Failed) {
+            (item.phase, item.failures, item.since) = (RecoveryPhase::Waiting, 0, None);
+        }
+    }
+    if let Some((name, _)) = status.services.iter().find(|(_, it)| request.confirm && it.phase.is_restoring())
+    {
+        return refuse(format!(
+            "service {name} is being restored. Run `gantry backup recover` to wait for it"
+        ));
+    }
+    status.is_confirmed |= request.confirm;
+    status.is_idle = false;
+    Ok(())
+}
