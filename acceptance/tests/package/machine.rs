@@ -54,6 +54,9 @@ impl Machine {
         let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         let machine = Self { root, cgroup, parent: RefCell::default() };
         wait::stdout(Command::new("cp").arg("--archive").arg(debian(packages)).arg(&machine.root));
+        // The machine has no network, so apt could not download restic.
+        let settings = machine.root.join("etc/apt/apt.conf.d/no-recommends");
+        std::fs::write(settings, "APT::Install-Recommends \"false\";\n").expect("configure apt");
         let own = || gantry().with_file_name("package/gantry.deb");
         let deb = std::env::var_os("GANTRY_DEB").map_or_else(own, PathBuf::from);
         let beside = |name| (deb.with_file_name(name), name);
