@@ -190,12 +190,13 @@ fn reads(nodes: &Nodes) {
         let is_seen = succeeded.iter().any(|called| is_instance(called, path));
         (item["get"]["tags"][0] != "internal" && !is_seen).then_some(id)
     });
-    // These need an OpenID Connect provider, an ACME server, a reboot, a second node and a scheduler. Their
-    // schemas are also those of lists.
+    // These need an OpenID Connect provider, an ACME server, a reboot, a lost server, a second node and a
+    // scheduler. Their schemas are also those of lists.
     let expected = [
         "InspectProvider",
         "InspectCertificateResource",
         "InspectNodeRolloutResource",
+        "InspectRecoveryResource",
         "InspectReservationResource",
         "InspectVolumeMoveResource",
         "InspectVolumeStandbyResource",

@@ -4,7 +4,10 @@
 mod addons;
 mod backups;
 mod btrfs;
+mod django;
+mod recovery;
 mod shared_storage;
+mod snapshots;
 mod standby;
 
 use crate::applications::Fixture;
@@ -51,6 +54,10 @@ volumes: {data: {}}
 pub fn register(suite: &mut Suite) {
     suite.add("stateful", || with_image(3), &[CASES]);
     suite.add("stateful::backups", || with_image(1), &[backups::CASES]);
+    suite.add("stateful::recovery", || with_image(1), &[recovery::CASES]);
+    suite.add("stateful::recovery", || with_image(3), &[recovery::CLUSTER_CASES]);
+    suite.add("stateful::snapshots", || with_image(1), &[snapshots::CASES]);
+    suite.add("stateful::django", || with_image(1), &[django::CASES]);
     suite.add("stateful::btrfs", || with_image(1), &[btrfs::CASES]);
     suite.add("stateful::btrfs", || with_image(3), &[btrfs::CLUSTER_CASES]);
     suite.add("stateful::backups", || with_image(3), &[backups::CLUSTER_CASES]);

@@ -74,6 +74,12 @@ const GUARDS: &[Guard] = &[
     guard("control/planner/src/stateful/backup.rs", "is_replaced", "false").by("backups_pause_when"),
     guard("control/planner/src/planning/orchestrator/plans/restore.rs", "undo", "false")
         .by("a_restore_is_undone"),
+    // A recovery starts nothing without its data, and a rollback replaces all data or none.
+    guard("control/planner/src/stateful/backup.rs", "missing", "Vec::new()").by("a_recovery_starts_no"),
+    guard("control/planner/src/stateful/recovery/progress.rs", "awaited", "None").by("a_recovery_starts_no"),
+    guard("control/planner/src/store/state.rs", "is_recovering", "false").by("a_recovery_starts_no"),
+    guard("control/planner/src/workloads/application/snapshot.rs", "reset", "Vec::new()")
+        .by("does_not_resume_a_rollback"),
 ];
 
 impl Guard {

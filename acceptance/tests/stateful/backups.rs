@@ -15,6 +15,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("a service that is not stateful keeps its container through a backup and a restore", plain),
     case("a service that fails on restored data gets its previous data back", undone),
     case("a backup is verified in an isolated copy", verify),
+    full("bind mounts and shared volumes are backed up with one setting", application),
     full("empty volumes pause backups, and a drill expires none", origins),
     full("damage and a backup that has shrunk raise alerts", checks),
     full("a restore that cannot succeed stops nothing", bad_input),
@@ -51,9 +52,12 @@ impl Destination {
     }
 
     fn init(&self, fixture: &Fixture) {
-        fixture
-            .gantry()
-            .ok(&format!("backup init --password-file {0}/password {0}/backups", self.0.display()));
+        fixture.gantry().ok(&format!("backup init {}", self.arguments()));
+    }
+
+    /// Returns the arguments that name the destination and its password.
+    pub fn arguments(&self) -> String {
+        format!("--password-file {0}/password {0}/backups", self.0.display())
     }
 
     /// Runs restic as the manual describes.
@@ -274,6 +278,58 @@ secrets: {{token: {{file: token}}}}
         (status(fixture), gantry.ok("volume ls -q")),
         ("app_db:verify-failed".into(), "app_data".into())
     );
+}
+
+fn application(fixture: &Fixture) {
+    let (destination, gantry) = (Destination::new(fixture), fixture.gantry());
+    let (outside, row) = (fixture.write("../outside/row", "saved"), fixture.write("data/row", "saved"));
+    fixture.write("sqlite", "saved");
+    fixture.write("media/film", "");
+    fixture.write("proxy.conf", "");
+    fixture.up(&format!(
+        "
+x-gantry: {{backup: {{keep-last: 2}}}}
+services:
+  cache: {{image: 'sample:1'}}
+  proxy: {{image: 'sample:1', volumes: ['./proxy.conf:/conf:ro']}}
+  web:
+    image: sample:1
+    volumes: [uploads:/uploads, ./data:/data, ./sqlite:/sqlite, ./media:/media, '{}:/outside']
+    x-gantry: {{backup: {{include-binds: [/outside], exclude-binds: [/media], verify-command: grep saved /data/row}}}}
+  worker:
+    image: sample:1
+    command: [sh, -c, 'while true; do echo $$((++n)) > /uploads/a; echo $$n > /uploads/b; sleep 0.01; done']
+    volumes: [uploads:/uploads]
+volumes: {{uploads: {{}}}}
+",
+        outside.with_file_name("").display()
+    ));
+    let proxy = fixture.nodes.container_of("app_proxy");
+    ["web", "proxy"].iter().for_each(|key| drop(gantry.ok(&format!("backup create app_{key}"))));
+    assert_eq!(status(fixture), "app_proxy:ok\napp_web:ok\napp_worker:shared");
+    assert!(gantry.ok("backup ls --format {{.Omitted}}").ends_with("/app/media"));
+    assert_eq!(fixture.nodes.container_of("app_proxy"), proxy);
+    // The worker was paused for the upload, and runs again.
+    let number = |name: &str| {
+        let file = format!("dump --host replica-1 latest /app_uploads/_data/{name}");
+        destination.restic("applications/app/app_web", &file).parse::<i64>().ok()
+    };
+    assert!(number("a").zip(number("b")).is_none_or(|(a, b)| (0..=1).contains(&(a - b))));
+    assert_eq!(fixture.exec("worker", &["echo", "runs"]), "runs");
+    gantry.ok("backup verify app_web");
+
+    let sh = |script: &str| fixture.exec("web", &["sh", "-c", script]);
+    sh("echo later | tee /data/row /sqlite /outside/row");
+    let failure = gantry.fails("backup restore --force app_web").err;
+    assert!(failure.contains("it is mounted") && failure.contains("has its previous data"), "{failure}");
+    fixture.done(&["stop", "worker"]);
+    gantry.ok("backup restore --force app_web");
+    assert_eq!(sh("cat /data/row /sqlite /outside/row"), "savedsavedsaved");
+    let aside = format!("cat {}.replaced-*/row", row.parent().expect("the directory").display());
+    assert_eq!(fixture.nodes.sh(1, &aside).trim(), "later");
+
+    std::fs::remove_dir_all(destination.0.join("backups/applications/app/app_proxy")).expect("delete it");
+    assert!(gantry.fails("backup check app_proxy").err.contains("unable to open config file"));
 }
 
 fn origins(fixture: &Fixture) {

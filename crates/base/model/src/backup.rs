@@ -131,6 +131,8 @@ string_enum! {
     BackupHealth, "backup status":
     /// The service has no backups.
     Off = "none",
+    /// The service has no backups, but those of other services of its application have all of its data.
+    Shared = "shared",
     /// The destination is read-only.
     ReadOnly = "read-only",
     /// No backup is taken until a user restores or confirms.

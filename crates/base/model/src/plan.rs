@@ -236,6 +236,26 @@ pub enum OperationKind {
     },
     /// Restores a backup into an isolated copy of the container, and removes the copy again.
     Verify(Verification),
+    /// Copies an application's data on one node as it is at one moment.
+    TakeSnapshot {
+        /// The name of the application, whose containers may be paused.
+        application: String,
+        /// The ID of the snapshot.
+        id: String,
+        /// The IDs of the application's earlier snapshots to keep. The others are deleted afterward.
+        keep: Vec<String>,
+    },
+    /// Copies a snapshot of an application's data, for a `Swap`.
+    StageSnapshot {
+        /// The name of the application.
+        application: String,
+        /// The ID of the snapshot.
+        id: String,
+        /// Whether the snapshot is the data that the restore with that ID has set aside.
+        is_set_aside: bool,
+        /// The ID of the restore.
+        restore: String,
+    },
 }
 
 /// What to delete from a repository.
@@ -305,6 +325,8 @@ impl OperationKind {
                 | Self::Swap(_)
                 | Self::Revert(_)
                 | Self::Discard(_)
+                | Self::TakeSnapshot { .. }
+                | Self::StageSnapshot { .. }
         )
     }
 
@@ -350,6 +372,8 @@ impl std::fmt::Display for Action {
             Self::Execute(OperationKind::Discard(_)) => "discard",
             Self::Execute(OperationKind::Load { .. }) => "load",
             Self::Execute(OperationKind::Verify(_)) => "verify",
+            Self::Execute(OperationKind::TakeSnapshot { .. }) => "take-snapshot",
+            Self::Execute(OperationKind::StageSnapshot { .. }) => "stage-snapshot",
         })
     }
 }
@@ -358,8 +382,11 @@ impl std::fmt::Display for Action {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Operation {
-    /// The task whose container the operation uses.
+    /// The task whose container the operation uses. Empty if it is a part of a deployment, and not of a plan.
     pub host: TaskId,
+    /// The volumes that an operation without a host works on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
     /// What to do.
     pub kind: OperationKind,
     /// The sources of the bind mounts that the operation works on, besides the volumes.

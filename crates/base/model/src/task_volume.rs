@@ -129,6 +129,30 @@ pub fn is_set_aside(name: &str) -> bool {
     name.contains(SET_ASIDE_INFIX)
 }
 
+/// Label of a volume that is a part of a release's snapshot. The value is the name of the application.
+pub const SNAPSHOT_LABEL: &str = "gantry.snapshot";
+/// Label with the name of the volume, or the host path, that such a volume is a copy of.
+pub const SNAPSHOT_SOURCE_LABEL: &str = "gantry.snapshot.source";
+const SNAPSHOT_INFIX: &str = ".snapshot-";
+
+/// Returns the name of the volume that has the snapshot `id` of `source`, which is a volume or a host path.
+pub fn snapshot_name(source: &str, id: &str) -> String {
+    match source.starts_with('/') {
+        true => format!("bind-{}{SNAPSHOT_INFIX}{id}", short_hash(source)),
+        false => format!("{source}{SNAPSHOT_INFIX}{id}"),
+    }
+}
+
+/// Returns the ID in a [`snapshot_name`]. IDs sort by time.
+pub fn snapshot_id(name: &str) -> Option<&str> {
+    Some(name.rsplit_once(SNAPSHOT_INFIX)?.1)
+}
+
+/// Returns the name of the volume that keeps what `volume` had before the restore with this ID.
+pub fn aside_name(volume: &str, restore: &str) -> String {
+    format!("{volume}{SET_ASIDE_INFIX}{restore}")
+}
+
 fn is_cache(labels: &BTreeMap<String, String>) -> bool {
     labels.get(CACHE_LABEL).is_some_and(|value| value == "true")
 }

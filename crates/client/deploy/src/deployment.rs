@@ -19,7 +19,7 @@ use gantry_model::pull_auth::PullAuth;
 use gantry_model::secret::DataSpec;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ObjectName, ServiceChange};
 use gantry_resources::application::{
-    ApplicationStatus, DeploymentState, DeploymentStatus, Failure, SecretKey,
+    ApplicationStatus, DeploymentState, DeploymentStatus, Failure, SecretKey, Stage,
 };
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -291,7 +291,7 @@ impl<'a> Deployments<'a> {
         report: &mut Report,
         transfers: &mut Transfers<'_>,
     ) -> Result<DeploymentStatus> {
-        let begun = Instant::now();
+        let (begun, mut shown) = (Instant::now(), None);
         loop {
             let polled_at = Instant::now();
             let (status, ()) = tokio::join!(self.poll(), transfers.show(report));
@@ -302,6 +302,16 @@ impl<'a> Deployments<'a> {
                     self.name
                 ))
             })?;
+            let step = match deployment.stage {
+                Stage::Snapshot => Some("taking a snapshot of the data"),
+                Stage::CopyData => Some("copying the snapshot"),
+                Stage::StopServices | Stage::SwapData => Some("stopping the services to replace their data"),
+                Stage::RevertData => Some("putting the previous data back"),
+                Stage::ReleasePorts | Stage::AcquirePorts | Stage::Services => None,
+            };
+            if let Some(step) = step.filter(|step| shown.replace(*step) != Some(*step)) {
+                self.context.progress(step);
+            }
             deployment.down_nodes.iter().for_each(|host| {
                 report.say(host, "is down. The node's containers will start when the node reconnects", true)
             });

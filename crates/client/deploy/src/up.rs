@@ -46,6 +46,8 @@ pub struct Options {
     pub no_start: bool,
     /// Whether to remove services that the project does not define.
     pub remove_orphans: bool,
+    /// Whether the release records a snapshot of the data, even if the project does not ask for one.
+    pub snapshot: bool,
     /// Whether to allow what looks like a second writer on a volume.
     pub allow_shared_volumes: bool,
     /// Whether a mount point may lose its data without the project naming another volume.
@@ -417,6 +419,12 @@ impl Options {
         let is_whole = self.services.is_empty() && !self.no_recreate && !self.no_start;
         // A project with only providers has no services, and the managers reject an empty release.
         let is_release = is_whole && (!specs.is_empty() || !removed.is_empty());
+        if self.snapshot && (!is_whole || self.renew_anon_volumes) {
+            return Err(Error::invalid(
+                "--snapshot needs a deployment of the whole application that keeps its volumes, because only that can \
+                 be rolled back",
+            ));
+        }
         let request = DeployRequest {
             services: specs.into_iter().map(component).collect(),
             remove_first: removed.to_vec(),
@@ -424,6 +432,7 @@ impl Options {
             allow_shared_volumes: self.allow_shared_volumes,
             confirmed: self.confirmed || self.renew_anon_volumes || self.dry_run,
             release_source: is_release.then(String::new),
+            snapshot: self.snapshot || application.snapshot,
             prune: !self.no_start,
             has_local_paths: facts.is_local,
             timeout: self.wait_timeout.filter(|seconds| *seconds > 0),

@@ -41,8 +41,9 @@ async fn perform(name: String, action: Action, context: &Context) -> Result<()> 
         Action::Up { file, dry_run } => up::deploy_file(name, file, dry_run, context).await,
         Action::Checkout(checkout) => from_source::run_checkout(&name, &checkout, context).await,
         Action::Redeploy { release } => releases::redeploy(&name, release, context).await,
-        Action::Rollback { release, confirmed } => {
-            let request = RollbackRequest { release: Some(release), confirmed, ..Default::default() };
+        Action::Rollback { release, confirmed, with_data } => {
+            let request =
+                RollbackRequest { release: Some(release), confirmed, with_data, ..Default::default() };
             releases::roll_back(&name, request, context).await
         }
         Action::Stop => lifecycle(lifecycle::Action::Stop).await,

@@ -1,6 +1,7 @@
 //! Runs a step of a plan: a command in a replica's container, or a backup or restore of its volumes.
 
 mod host_path;
+mod snapshot;
 mod verify;
 
 use crate::find;
@@ -69,8 +70,12 @@ enum StepError {
     NoVolumeInBackup(String),
     #[error("the command exited with code {code}{}{output}", if output.is_empty() { "" } else { ": " })]
     Exit { code: i32, output: String },
+    #[error("failed to copy {path}: {message}")]
+    Copy { path: String, message: String },
+    #[error("the data changes too fast: its last changes could not be copied during a pause of {0} s")]
+    PauseTooLong(u64),
     #[error(
-        "the backup does not fit in the {0} MiB that are free beside the current data. Free some disk space"
+        "the copy does not fit in the {0} MiB that are free beside the current data. Free some disk space"
     )]
     NoSpace(u64),
     #[error(transparent)]
@@ -213,12 +218,19 @@ impl OperationController {
                 let data = self.data().await?;
                 self.check_unmounted(&data)?;
                 for volume in data.iter().filter(|mount| !is_bind(mount)) {
-                    log_replaced(&volume.name, self.engine.volumes.swap(&volume.name, restore).await?);
+                    // A rollback can be undone only if it has set every volume aside.
+                    let swapped =
+                        self.engine.volumes.swap(&volume.name, restore, self.operation.host.is_empty());
+                    log_replaced(&volume.name, swapped.await?);
                 }
                 for_each_path(&data, "replace", restore, HostPath::swap).await
             }
             OperationKind::Revert(restore) => {
                 let data = self.data().await?;
+                let is_swapped = |it: &&MountPoint| {
+                    HostPath::resolve(&it.source).is_ok_and(|it| it.aside(restore).exists())
+                };
+                self.check_unmounted(&Vec::from_iter(data.iter().filter(is_swapped).cloned()))?;
                 for volume in data.iter().filter(|mount| !is_bind(mount)) {
                     self.engine.volumes.revert(&volume.name, restore).await?;
                 }
@@ -234,6 +246,12 @@ impl OperationController {
                 let dump = self.download_dump(backup).await?;
                 report(self.copy_aside(&dump, restore).await?.into());
                 self.load(&self.container()?, dump, command).await
+            }
+            OperationKind::TakeSnapshot { application, id, keep } => {
+                Box::pin(self.take_snapshot(application, id, keep)).await
+            }
+            OperationKind::StageSnapshot { application, id, is_set_aside, restore } => {
+                Box::pin(self.stage_snapshot(application, id, *is_set_aside, restore)).await
             }
             OperationKind::Verify(verification) => Box::pin(self.verify(verification)).await,
         }
@@ -274,7 +292,16 @@ impl OperationController {
 
     /// Returns the mounts of the volumes and host paths that the operation works on.
     async fn data(&self) -> Result<Vec<MountPoint>> {
-        Ok([self.volumes().await?, self.bind_mounts()?].concat())
+        let Operation { host, volumes, host_paths, .. } = &self.operation;
+        if !host.is_empty() {
+            return Ok([self.volumes().await?, self.bind_mounts()?].concat());
+        }
+        let volume = |name: &String| MountPoint {
+            r#type: "volume".to_owned(),
+            name: name.clone(),
+            ..MountPoint::default()
+        };
+        Ok(volumes.iter().map(volume).chain(host_paths.iter().map(|path| bind_mount(path))).collect())
     }
 
     async fn run_command(&self, container: &ContainerView, arguments: &[&str]) -> Result<()> {

@@ -43,6 +43,8 @@ pub struct GcSettings {
     pub container_age: Option<Duration>,
     /// Idle time after which anonymous volumes are removed.
     pub volume_age: Option<Duration>,
+    /// Age at which the snapshots of releases are removed.
+    pub snapshot_age: Option<Duration>,
     /// Idle time after which build cache records are removed.
     pub build_cache_age: Option<Duration>,
     /// Build cache limit in bytes, or `None` to derive it from the disk size.
@@ -66,6 +68,7 @@ impl Default for GcSettings {
             image_age: Some(90 * DAY),
             container_age: Some(30 * DAY),
             volume_age: Some(30 * DAY),
+            snapshot_age: Some(7 * DAY),
             build_cache_age: Some(60 * DAY),
             build_cache_size: None,
             keep_labels: Vec::new(),

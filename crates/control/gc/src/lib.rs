@@ -11,6 +11,8 @@
 //! 2. `plan` assigns each resource a [`Disposition`], based on [`GcSettings`].
 //! 3. `removal` deletes the selected resources unless they changed since the scan.
 //!
+//! Then `snapshots` expires the snapshots of releases, which go last if space is short.
+//!
 //! # Examples
 //!
 //! ```
@@ -26,6 +28,7 @@ mod eviction_cost;
 mod inventory;
 mod plan;
 mod removal;
+mod snapshots;
 
 pub use config::{ExtraTarget, GcSettings};
 pub use plan::{Disposition, Kind, ReclaimTarget, Verdict};
@@ -231,6 +234,7 @@ async fn run(
         plan::decide(resources, measure_settled(gc).await?, demand, settings, Timestamp::now());
     removal::execute(gc, &mut verdicts, &seen).await;
     gc.record(&verdicts);
+    snapshots::expire(gc, settings).await?;
     Ok(Report { disk: measure_settled(gc).await?, verdicts })
 }
 

@@ -46,8 +46,8 @@ pub(crate) fn unmount(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Returns the disk usage of a directory tree in bytes.
-pub(crate) fn tree_size(path: &Path) -> u64 {
+/// Returns the disk usage of a directory tree in bytes. Blocking.
+pub fn tree_size(path: &Path) -> u64 {
     let Ok(root) = gantry_linux::root::Root::open(path) else { return 0 };
     let found = gantry_images::pack::walk(&root).unwrap_or_default();
     found.iter().map(|f| u64::try_from(f.stat.st_blocks).unwrap_or(0) * 512).sum()

@@ -85,6 +85,7 @@ pub use config::{EngineConfig, RuntimeEntry, RuntimeKind};
 pub use containers::image_config::{program, run_config};
 pub use containers::merge::is_own_label;
 pub use containers::{ArchiveReader, Containers, Paused, Transient, TransientRequest, Wait};
+pub use dirs::tree_size;
 pub use engine::{Engine, Pods};
 pub use error::{Error, ErrorKind, Result};
 pub use events::Event;

@@ -54,6 +54,8 @@ pub struct Application {
     pub services: BTreeMap<String, ServiceSpec>,
     /// Faults to inject once the services are running.
     pub faults: Vec<FaultSpec>,
+    /// Whether each release records a snapshot of the data.
+    pub snapshot: bool,
     /// Warnings about settings that have no effect.
     pub ignored: Vec<Diagnostic>,
 }
@@ -279,6 +281,7 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Unsu
         secrets: data::secrets(project, facts, &mut notes),
         configs: data::configs(project, facts, &mut notes),
         generated_secrets: addons::generated_secrets(project, &mut notes),
+        snapshot: extension::has_snapshots(project, &mut notes),
         ..Application::default()
     };
     let backups = extension::backup_defaults(project, &mut notes);

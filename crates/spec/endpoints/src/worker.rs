@@ -49,6 +49,9 @@ pub enum Action {
         /// Whether mount points may get other data than they have now.
         #[serde(default)]
         confirmed: bool,
+        /// Whether the data returns to the release's snapshot too.
+        #[serde(default)]
+        with_data: bool,
     },
     /// Stops the containers.
     Stop,

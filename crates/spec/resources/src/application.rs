@@ -13,6 +13,7 @@ pub use compare::{is_other_mode, is_unchanged, without_added_labels};
 pub use labels::{give_containers, stored_dependencies, take_containers};
 pub use status::{ApplicationStatus, DeploymentState, DeploymentStatus, Failure, Progress, Stage};
 
+use crate::snapshot::DataSnapshot;
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::fault::FaultSpec;
 use gantry_model::id::ServiceId;
@@ -68,6 +69,9 @@ pub struct Application {
     /// Whether the deployment restores an earlier release. It then uses rolling updates, whatever the
     /// services' update strategies.
     pub is_rollback: bool,
+    /// The snapshot that a rollback returns the data to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_snapshot: Option<DataSnapshot>,
     /// The W3C trace context of the request, or empty.
     pub trace: String,
     /// The files that the Compose project was last loaded from, by absolute path. They are kept only for an

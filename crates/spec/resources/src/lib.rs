@@ -44,6 +44,7 @@ pub mod removal;
 pub mod reservation;
 mod resource;
 pub mod silence;
+pub mod snapshot;
 pub mod volume;
 pub mod volume_move;
 pub mod volume_standby;

@@ -1,6 +1,7 @@
 //! Releases: snapshots of the services deployed by one `gantry up`, which `gantry rollback` can redeploy.
 
 use crate::application::Dependencies;
+use crate::snapshot::DataSnapshot;
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::fault::FaultSpec;
 use gantry_model::service::ServiceSpec;
@@ -38,6 +39,9 @@ pub struct Release {
     pub tracked_images: BTreeSet<String>,
     /// The faults that run with the release.
     pub faults: Vec<FaultSpec>,
+    /// The application's data as it was before this release, if a snapshot was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<DataSnapshot>,
     /// Omitted from responses. See `GET /gantry/applications/{name}/releases/{number}/files`.
     #[serde(skip_serializing_if = "ReleaseFiles::is_empty")]
     pub files: ReleaseFiles,

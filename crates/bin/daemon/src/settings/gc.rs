@@ -8,7 +8,8 @@ use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const KEYS: &str = "the key enabled, high, low, warn, interval, min-age, scratch-min-age, image-age, \
-                    container-age, volume-age, build-cache-age, build-cache-size, keep-labels or also";
+                    container-age, volume-age, snapshot-age, build-cache-age, build-cache-size, keep-labels \
+                    or also";
 
 /// Applies the options in order.
 pub(super) fn apply(gc: &mut GcSettings, options: &[(String, String)]) -> Result<(), SettingsError> {
@@ -37,6 +38,7 @@ fn set(gc: &mut GcSettings, key: &str, value: &str) -> Result<(), Expected> {
         ("image-age", _) => gc.image_age = limit()?,
         ("container-age", _) => gc.container_age = limit()?,
         ("volume-age", _) => gc.volume_age = limit()?,
+        ("snapshot-age", _) => gc.snapshot_age = limit()?,
         ("build-cache-age", _) => gc.build_cache_age = limit()?,
         ("build-cache-size", _) => gc.build_cache_size = Some(bytes(value)?),
         ("keep-labels", _) => gc.keep_labels.push(value.to_owned()),

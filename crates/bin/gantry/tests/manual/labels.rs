@@ -50,6 +50,9 @@ YAML language server. The schema covers only `x-gantry`. The archive installs it
 In the tables, `autoscale.max` means the key `max` in the mapping `autoscale`. The HTTP ingress keys require `host`;
 an invalid value for one of them produces a warning and disables the route. Setting `schedule` or any key under `job`
 turns the service into a job.
+
+At the top level of a file, `x-gantry` takes [`backup`](../guides/backup-restore.md#back-up-an-application), which applies
+to every service that has data, and [`snapshot`](../guides/rollback-with-data.md).
 ";
 
 /// The keys whose values are maps with arbitrary keys.

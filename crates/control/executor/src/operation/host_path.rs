@@ -9,6 +9,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+/// Separates the path from the rest in the names of data that has yet to be swapped in.
+const TEMP_INFIX: &str = ".gantry-tmp-";
 /// As in Linux.
 const MAX_LINKS: usize = 40;
 
@@ -80,7 +82,7 @@ impl HostPath {
     }
 
     fn staged(&self, restore: &str) -> PathBuf {
-        self.sibling(".restored-", restore)
+        self.sibling(TEMP_INFIX, restore)
     }
 
     /// Returns where [`Self::swap`] keeps the previous data.
@@ -101,7 +103,7 @@ impl HostPath {
             return Err(io::Error::other("it is a mount point. Bind-mount a directory below it instead"));
         }
         fs::create_dir_all(&self.parent)?;
-        let prefix = self.sibling(".downloading-", "");
+        let prefix = self.sibling(TEMP_INFIX, "");
         let prefix = prefix.as_os_str().as_encoded_bytes();
         for entry in fs::read_dir(&self.parent)?.flatten() {
             if entry.path().as_os_str().as_encoded_bytes().starts_with(prefix) {
@@ -111,7 +113,7 @@ impl HostPath {
         }
         let mut random = [0; 4];
         getrandom::fill(&mut random).map_err(io::Error::other)?;
-        let dir = self.sibling(".downloading-", &format!("{restore}-{:x}", u32::from_ne_bytes(random)));
+        let dir = self.sibling(TEMP_INFIX, &format!("{restore}-{:x}", u32::from_ne_bytes(random)));
         fs::DirBuilder::new().mode(0o700).create(&dir).map(|()| Scratch(dir))
     }
 

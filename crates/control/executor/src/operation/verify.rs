@@ -46,7 +46,7 @@ impl OperationController {
                     self.download(backup, replica_source(self.context.task.slot), &volumes, id).await?;
                 }
                 for volume in volumes {
-                    self.engine.volumes.swap(&volume.name, id).await?;
+                    self.engine.volumes.swap(&volume.name, id, false).await?;
                 }
                 None
             }

@@ -17,7 +17,7 @@ use gantry_model::digest::Digest;
 use gantry_model::image_transfer::is_id;
 use gantry_model::node::NodeRole;
 use gantry_model::plan::{OperationKind, PlanState};
-use gantry_model::service::{LABEL_STACK, Service};
+use gantry_model::service::{LABEL_STACK, Service, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::is_below;
 use gantry_resources::backup_config::{BackupConfig, BackupStatus, NAME, repository_path};
@@ -88,16 +88,21 @@ pub(crate) fn outermost(paths: BTreeSet<String>) -> Vec<String> {
     paths.iter().filter(|path| !is_nested(path)).cloned().collect()
 }
 
-/// Returns the host paths that a service's backups have, or would have.
-pub fn host_paths(state: &State, service: &Service) -> HostPaths {
-    let spec = settings(state, service);
-    let is_chosen = |mount: &&Mount| match spec {
+/// Returns whether `mount` is a bind mount that backups with these settings have.
+pub(crate) fn has_bind_mount(service: &ServiceSpec, spec: Option<&BackupSpec>, mount: &Mount) -> bool {
+    match spec {
         // A template has another value in each replica.
         _ if mount.r#type != "bind" || mount.source.contains("{{") => false,
         Some(spec) if spec.exclude.contains(&mount.target) => false,
         Some(spec) if spec.include.contains(&mount.target) => true,
-        _ => Volume::is_project_path(&service.spec.labels, mount),
-    };
+        _ => Volume::is_project_path(&service.labels, mount),
+    }
+}
+
+/// Returns the host paths that a service's backups have, or would have.
+pub fn host_paths(state: &State, service: &Service) -> HostPaths {
+    let spec = settings(state, service);
+    let is_chosen = |mount: &&Mount| has_bind_mount(&service.spec, spec, mount);
     let chosen = |read_only: bool| {
         let mounts = service.spec.task_template.mounts().iter().filter(is_chosen);
         BTreeSet::from_iter(mounts.filter(|mount| mount.read_only == read_only).map(source_of))
@@ -132,6 +137,52 @@ pub(crate) fn has_replica_parts(state: &State, service: &Service) -> bool {
         !service.anonymous_volumes.is_empty() || mounts.iter().any(|it| it.is_node_bound() && !it.read_only);
     settings(state, service).is_none_or(|spec| spec.command.is_none())
         && (has_volumes || !paths.data.is_empty() || paths.files.is_empty())
+}
+
+/// Returns the slots that a service has when it runs.
+pub(crate) fn slots(service: &Service) -> Vec<u64> {
+    if service.spec.is_stateful() {
+        return service.members.iter().map(|member| member.slot).collect();
+    }
+    let started = crate::edit::service_switched(service, true, Timestamp::UNIX_EPOCH);
+    (1..=started.replicas().unwrap_or_default().max(1)).collect()
+}
+
+/// Returns the records of a service's data, by name.
+pub(crate) fn records<'s>(state: &'s State, service: &Service) -> BTreeMap<String, &'s Volume> {
+    let names = slots(service).into_iter().flat_map(|slot| volume::slot_records(state, service, slot));
+    let with_record = |name: String| Some((name.clone(), state.resources().get::<Volume>(&name)?.spec));
+    names.filter_map(with_record).filter(|(_, record)| !record.provisional).collect()
+}
+
+/// Returns the data of a service that is in the backups of none of `saved`.
+pub(crate) fn missing(state: &State, service: &Service, saved: &[&Service]) -> Vec<String> {
+    let (mut volumes, mut paths) = (BTreeSet::new(), Vec::new());
+    for other in saved {
+        let own = host_paths(state, other);
+        paths.extend(own.data.into_iter().chain(own.files));
+        let mounts = other.spec.task_template.mounts();
+        if settings(state, other).is_some_and(|spec| spec.command.is_some()) {
+            let binds = mounts.iter().filter(|it| it.r#type == "bind" && !it.read_only);
+            paths.extend(binds.map(source_of));
+        }
+        let is_read = |name: &str| mounts.iter().any(|it| it.read_only && it.source == name);
+        volumes.extend(records(state, other).into_keys().filter(|name| !is_read(Volume::name_of(name))));
+    }
+    let has_path = |path: &str| paths.iter().any(|it| is_below(path, it));
+    let is_covered =
+        |name: &String| Volume::host_path(name).map_or(volumes.contains(name), |it| has_path(&it.path));
+    let recorded = records(state, service).into_keys().filter(|name| !is_covered(name));
+    // A second writer would destroy data on shared storage, so that counts too.
+    let unrecorded = service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data());
+    let unrecorded = unrecorded.filter_map(|mount| match mount.r#type.as_str() {
+        "bind" => {
+            Some(source_of(mount)).filter(|path| !has_path(path)).map(|path| format!("host path {path}"))
+        }
+        _ if mount.is_node_bound() && !service.spec.mode.is_by_node() => None,
+        _ => Some(format!("volume {}", mount.source)),
+    });
+    Vec::from_iter(BTreeSet::from_iter(recorded.map(|name| Volume::describe(&name)).chain(unrecorded)))
 }
 
 /// Returns the IDs of the data of each replica.
@@ -383,7 +434,12 @@ pub fn coverage(state: &State, service: &Service) -> Option<BackupCoverage> {
     }
     let latest = history.and_then(BackupHistory::latest);
     let has_failed = |name| service.plan(name).is_some_and(|plan| plan.state == PlanState::Failed);
+    let is_shared = || {
+        let saved = Vec::from_iter(siblings(state, service).filter(|other| settings(state, other).is_some()));
+        !missing(state, service, &[]).is_empty() && missing(state, service, &saved).is_empty()
+    };
     let status = match latest {
+        _ if spec.is_none() && is_shared() => BackupHealth::Shared,
         _ if spec.is_none() => BackupHealth::Off,
         _ if destination(state).is_some_and(|it| it.read_only) => BackupHealth::ReadOnly,
         _ if pause_reason(state, service).is_some() => BackupHealth::Paused,

@@ -2,8 +2,10 @@
 
 use crate::member;
 use crate::plan_spec::RESTORE;
+use crate::state::State;
 use gantry_model::plan::{Action, Plan, PlanState, Step, Target};
 use gantry_model::service::Service;
+use gantry_resources::application::{Application, LABEL_STACK};
 
 /// Returns the version of a service that its members must reach.
 pub fn target(service: &Service) -> Target {
@@ -81,6 +83,13 @@ pub fn rollout(service: &Service) -> Rollout {
 pub fn is_restoring(service: &Service) -> bool {
     let plan = service.plan(RESTORE).filter(|plan| plan.is_unfinished());
     plan.is_some_and(|plan| plan.state != PlanState::Failed || !plan.held.is_empty())
+}
+
+/// Returns whether a rollback is replacing the data of a service's application.
+pub fn is_rolling_back_data(state: &State, service: &Service) -> bool {
+    let application =
+        service.spec.labels.get(LABEL_STACK).and_then(|it| state.resources().get::<Application>(it));
+    application.and_then(|it| it.status.running()).is_some_and(|deployment| deployment.stage.replaces_data())
 }
 
 /// Returns the plan that keeps a replica stopped or runs an operation, as in `plan backup of service db`.

@@ -8,13 +8,13 @@ mod progress;
 
 pub use progress::plan;
 
-use crate::backup::{self, host_paths, settings, source_of};
+use crate::backup::{self, host_paths, missing, records, settings};
 use crate::change::Change;
 use crate::edit::service_switched;
 use crate::error::ValidationError;
 use crate::object::{Object, ObjectRef};
 use crate::state::State;
-use crate::{find, revocation, volume};
+use crate::{find, revocation};
 use gantry_model::backup::{BackupRef, BackupView};
 use gantry_model::id::{NodeId, ResourceId};
 use gantry_model::job::is_job;
@@ -41,52 +41,6 @@ pub fn status(state: &State) -> Option<&RecoveryStatus> {
 /// Returns whether a service is paused as a job, and not stopped.
 fn is_paused(service: &Service) -> bool {
     service.spec.mode.is_job() || is_job(&service.spec)
-}
-
-/// Returns the slots that a service has when it runs.
-fn slots(service: &Service) -> Vec<u64> {
-    if service.spec.is_stateful() {
-        return service.members.iter().map(|member| member.slot).collect();
-    }
-    let started = service_switched(service, true, Timestamp::UNIX_EPOCH);
-    (1..=started.replicas().unwrap_or_default().max(1)).collect()
-}
-
-/// Returns the records of a service's data, by name.
-fn records<'s>(state: &'s State, service: &Service) -> BTreeMap<String, &'s Volume> {
-    let names = slots(service).into_iter().flat_map(|slot| volume::slot_records(state, service, slot));
-    let with_record = |name: String| Some((name.clone(), state.resources().get::<Volume>(&name)?.spec));
-    names.filter_map(with_record).filter(|(_, record)| !record.provisional).collect()
-}
-
-/// Returns the data of a service that none of `restored` brings back.
-fn missing(state: &State, service: &Service, restored: &[&Service]) -> Vec<String> {
-    let (mut volumes, mut paths) = (BTreeSet::new(), Vec::new());
-    for other in restored {
-        let own = host_paths(state, other);
-        paths.extend(own.data.into_iter().chain(own.files));
-        let mounts = other.spec.task_template.mounts();
-        if settings(state, other).is_some_and(|spec| spec.command.is_some()) {
-            let binds = mounts.iter().filter(|it| it.r#type == "bind" && !it.read_only);
-            paths.extend(binds.map(source_of));
-        }
-        let is_read = |name: &str| mounts.iter().any(|it| it.read_only && it.source == name);
-        volumes.extend(records(state, other).into_keys().filter(|name| !is_read(Volume::name_of(name))));
-    }
-    let has_path = |path: &str| paths.iter().any(|it| is_below(path, it));
-    let is_covered =
-        |name: &String| Volume::host_path(name).map_or(volumes.contains(name), |it| has_path(&it.path));
-    let recorded = records(state, service).into_keys().filter(|name| !is_covered(name));
-    // A second writer would destroy data on shared storage, so that counts too.
-    let unrecorded = service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data());
-    let unrecorded = unrecorded.filter_map(|mount| match mount.r#type.as_str() {
-        "bind" => {
-            Some(source_of(mount)).filter(|path| !has_path(path)).map(|path| format!("host path {path}"))
-        }
-        _ if mount.is_node_bound() && !service.spec.mode.is_by_node() => None,
-        _ => Some(format!("volume {}", mount.source)),
-    });
-    Vec::from_iter(BTreeSet::from_iter(recorded.map(|name| Volume::describe(&name)).chain(unrecorded)))
 }
 
 /// Chooses a service's backup among those in its repository. Adds to `warnings` why there is none, or that

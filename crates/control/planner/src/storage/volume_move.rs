@@ -39,7 +39,7 @@ use crate::error::ValidationError;
 use crate::index::{holds_resources, wanted};
 use crate::object::ObjectRef;
 use crate::orchestrator::evict;
-use crate::plan_status::{busy_plan, is_restoring};
+use crate::plan_status::{busy_plan, is_restoring, is_rolling_back_data};
 use crate::reservation;
 use crate::resource::Typed;
 use crate::state::State;
@@ -139,9 +139,9 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
         ));
     }
     // The data that a restore would return to stays on this node.
-    if let Some(name) =
-        group.services.iter().find(|it| state.service_named(it).is_some_and(|it| is_restoring(it)))
-    {
+    if let Some(name) = group.services.iter().find(|it| {
+        state.service_named(it).is_some_and(|it| is_restoring(it) || is_rolling_back_data(state, it))
+    }) {
         return refuse(format!("service {name} is being restored. Wait for that to finish"));
     }
     let id = format!("{}-{}", item.metadata.id, state.index());

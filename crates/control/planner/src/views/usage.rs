@@ -26,6 +26,7 @@ use gantry_resources::application::LABEL_STACK;
 use gantry_resources::backup_history::BackupHistory;
 use gantry_resources::git_repository::GitRepository;
 use gantry_resources::node_pool::NodePool;
+use gantry_resources::recovery::DisasterRecovery;
 use gantry_resources::release::Release;
 use gantry_resources::reservation::Reservation;
 use gantry_resources::volume::Volume;
@@ -480,7 +481,8 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
 }
 
 /// The kinds of resources that describe where data and machines are. A restore keeps their current values.
-pub const KEPT_KINDS: [&str; 7] = [
+pub const KEPT_KINDS: [&str; 8] = [
+    DisasterRecovery::KIND,
     BackupHistory::KIND,
     Volume::KIND,
     VolumeMove::KIND,
@@ -511,7 +513,8 @@ pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
                 // A newer reservation has the name, and may be on another node.
                 || crate::reservation::with_volume(present, &record.metadata.name).is_some())
     });
-    let others = [VolumeStandby::KIND, ClusterVolume::KIND, Reservation::KIND, NodePool::KIND];
+    let others =
+        [VolumeStandby::KIND, ClusterVolume::KIND, Reservation::KIND, NodePool::KIND, DisasterRecovery::KIND];
     let others = others.into_iter().flat_map(|kind| restored.resources().of_kind(kind).iter());
     let others = others.map(|item| item.raw.key()).filter(|key| present.resources().raw(key).is_none());
     let removals = removed.map(|record| record.raw.key()).chain(others);

@@ -16,6 +16,7 @@ mod releases;
 pub mod removal;
 mod rollout;
 mod service_state;
+pub mod snapshot;
 
 pub use deployer::Deployer;
 pub use faults::new_faults;
@@ -31,7 +32,7 @@ use gantry_model::digest::Digest;
 use gantry_model::id::ResourceId;
 use gantry_model::service::{Service, ServiceSpec};
 use gantry_resources::application::{
-    Application, ApplicationStatus, DeploymentStatus, SecretKey, is_unchanged,
+    Application, ApplicationStatus, DeploymentStatus, SecretKey, Stage, is_unchanged,
 };
 use gantry_resources::release::Release;
 use gantry_resources::{RawResource, Resource, ResourceKey};
@@ -147,7 +148,15 @@ pub fn submit(
         .release
         .as_ref()
         .map(|new| releases::record(state, submission, new, release_id, &mut changes));
+    // If nothing has changed, the latest release is deployed again, and it has its snapshot or none.
+    let is_new = releases(state, name).iter().all(|old| Some(old.spec.number) != release);
+    let stage = match submission.release.as_ref().and_then(|it| it.snapshot.as_ref()) {
+        _ if spec.restored_snapshot.is_some() => Stage::CopyData,
+        Some(_) if is_new => Stage::Snapshot,
+        _ => Stage::ReleasePorts,
+    };
     let deployment = DeploymentStatus {
+        stage,
         generation: generation + 1,
         user: user.clone(),
         started_at: now,

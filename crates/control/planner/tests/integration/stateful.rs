@@ -2,6 +2,7 @@
 
 mod backups;
 mod plans;
+mod recovery;
 
 use crate::volumes::with_volumes;
 use crate::world::{World, node, replicated, set_image};

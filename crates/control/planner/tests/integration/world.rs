@@ -380,6 +380,7 @@ impl World {
         self.state.apply(present.index() + 1, self.now, &changes).expect("the present nodes");
         (self.planner, self.assigner, self.seen, self.sent) = Default::default();
         self.apply(&gantry_planner::plans::reset(&self.state));
+        self.apply(&gantry_planner::application::snapshot::reset(&self.state));
         self.apply(&gantry_planner::usage::keep_records(&self.state, &present));
     }
 

@@ -13,9 +13,10 @@ use crate::dirs::{is_mount_point, names};
 use crate::error::{Conflict, Result, io};
 use crate::record::VolumeRecord;
 use gantry_linux::root::Root;
-use gantry_model::task_volume::SET_ASIDE_INFIX;
+use gantry_model::task_volume::{SET_ASIDE_INFIX, aside_name};
 use jiff::Timestamp;
 use rustix::fs::RenameFlags;
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
@@ -127,6 +128,30 @@ impl Replacement {
         &self.root
     }
 
+    /// Returns the directory that becomes the volume's data.
+    pub fn data(&self) -> &Path {
+        &self.data
+    }
+
+    /// Begins to fill the new data with a copy of the directory `source`, which is in use.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `source` cannot be opened.
+    pub fn into_copy(self, source: &Path) -> Result<VolumeCopy> {
+        let mirror = super::moves::new_mirror(&Root::open(&self.root)?)?;
+        Ok(VolumeCopy { source: Root::open(source)?, mirror, new: self })
+    }
+
+    /// Syncs the new data, and makes it a volume of its own.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data cannot be synced, or a volume with this name exists.
+    pub async fn keep_as(self, name: &str, labels: BTreeMap<String, String>) -> Result<()> {
+        blocking("syncing a copy", move || self.finish().map(|()| self)).await?.adopt(name, labels).await
+    }
+
     /// Syncs the new data, and keeps it for [`Volumes::swap`] until the engine stops.
     ///
     /// # Errors
@@ -142,27 +167,27 @@ impl Replacement {
         Ok(())
     }
 
-    /// Atomically replaces the volume's data. Unless the volume was empty, its old data and snapshots become
-    /// the volume `aside`, whose name is returned. The caller must hold the volume's lock.
-    async fn commit(self, aside: String) -> Result<Option<String>> {
+    /// Atomically replaces the volume's data. Its old data and snapshots become the volume `aside`, whose
+    /// name is returned, unless it was empty and `keeps_empty` is false. The caller must hold its lock.
+    async fn commit(self, aside: String, keeps_empty: bool) -> Result<Option<String>> {
         let (volumes, name) = (&self.temp.volumes, &self.record.name);
         let _exclusive = volumes.begin_replacing(&volumes.record(name)?)?;
         let own = volumes.dir(name);
         let has_snapshots = self.record.is_btrfs() && !Image(&own).snapshots()?.is_empty();
-        if names(&own.join("_data"))?.is_empty() && !has_snapshots {
+        if names(&own.join("_data"))?.is_empty() && !has_snapshots && !keeps_empty {
             let mark = self.temp.path().join(WAS_EMPTY_FILE);
             fs::write(&mark, "").map_err(io("write", &mark))?;
             return exchange(self.temp.path(), &own).map(|()| None);
         }
         // The old data must never be in a temporary directory, so the new data becomes a volume first.
-        self.adopt(&aside).await?;
+        self.adopt(&aside, BTreeMap::new()).await?;
         exchange(&volumes.dir(&aside), &own).map(|()| Some(aside))
     }
 
     /// Makes the new data a volume of its own.
-    async fn adopt(&self, name: &str) -> Result<()> {
+    async fn adopt(&self, name: &str, labels: BTreeMap<String, String>) -> Result<()> {
         let record = VolumeRecord::bare(name.to_owned(), LOCAL.to_owned(), Timestamp::now());
-        let record = VolumeRecord { options: self.record.options.clone(), ..record };
+        let record = VolumeRecord { options: self.record.options.clone(), labels, ..record };
         self.temp.volumes.adopt(self.temp.path().to_owned(), record).await
     }
 
@@ -204,6 +229,11 @@ impl VolumeCopy {
         })
     }
 
+    /// Returns the storage of the finished copy.
+    pub fn into_storage(self) -> Replacement {
+        self.new
+    }
+
     /// Makes the finished copy the volume that [`Volumes::revert`] returns to for `restore`. Returns its
     /// name.
     ///
@@ -212,9 +242,8 @@ impl VolumeCopy {
     /// Fails if the copy cannot be synced, or such a volume exists.
     pub async fn set_aside(self, restore: &str) -> Result<String> {
         let Self { new, .. } = self;
-        let new = blocking("syncing a copy", move || new.finish().map(|()| new)).await?;
         let (aside, own) = (aside_name(&new.record.name, restore), new.temp.volumes.dir(&new.record.name));
-        new.adopt(&aside).await?;
+        new.keep_as(&aside, BTreeMap::new()).await?;
         drop(fs::remove_file(own.join(WAS_EMPTY_FILE)));
         let mark = own.join(RESTORE_FILE);
         fs::write(&mark, restore)
@@ -222,10 +251,6 @@ impl VolumeCopy {
             .map_err(io("write", &mark))?;
         local::sync_dir(&own).map(|()| aside)
     }
-}
-
-fn aside_name(volume: &str, restore: &str) -> String {
-    format!("{volume}{SET_ASIDE_INFIX}{restore}")
 }
 
 /// Swaps the directory of a volume with another one. The volume keeps its ID.
@@ -253,14 +278,14 @@ impl Volumes {
         file.map_err(io("create", &path))
     }
 
-    /// Atomically gives a volume the data that [`Replacement::stage`] has kept for `restore`. Unless the
-    /// volume was empty, returns the name of the new volume that has the old data and snapshots.
+    /// Atomically gives a volume the data that [`Replacement::stage`] has kept for `restore`. Returns the
+    /// name of the new volume that has the old data and snapshots. An empty one is made only with `keeps_empty`.
     ///
     /// # Errors
     ///
     /// Fails if the engine has restarted since, or if the volume has been removed, is mounted or is being
     /// moved.
-    pub async fn swap(&self, name: &str, restore: &str) -> Result<Option<String>> {
+    pub async fn swap(&self, name: &str, restore: &str, keeps_empty: bool) -> Result<Option<String>> {
         let (this, name, restore) = (self.clone(), name.to_owned(), restore.to_owned());
         run_to_completion("replacing a volume's data", async move {
             let _alone = this.inner.locks.acquire(&name).await;
@@ -270,7 +295,7 @@ impl Volumes {
                 return Ok(None);
             }
             let (_, new) = staged.ok_or_else(|| Conflict::NotDownloaded(name.clone()))?;
-            new.commit(aside_name(&name, &restore)).await
+            new.commit(aside_name(&name, &restore), keeps_empty).await
         })
         .await
     }
@@ -281,9 +306,20 @@ impl Volumes {
     ///
     /// Fails like [`Self::begin_replacement`].
     pub async fn begin_copy(&self, name: &str) -> Result<VolumeCopy> {
-        let new = self.begin_replacement(name, Path::new("_data")).await?;
-        let mirror = super::moves::new_mirror(&Root::open(&new.root)?)?;
-        Ok(VolumeCopy { source: Root::open(self.path(name))?, mirror, new })
+        self.begin_replacement(name, Path::new("_data")).await?.into_copy(&self.path(name))
+    }
+
+    /// Creates empty storage for a new volume without options.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be created.
+    pub fn begin_volume(&self) -> Result<Replacement> {
+        let (temp, record) =
+            (self.temp_dir()?, VolumeRecord::bare(String::new(), LOCAL.to_owned(), Timestamp::now()));
+        let (root, data) = (temp.path().join("new"), temp.path().join("new/_data"));
+        fs::create_dir_all(&data).map_err(io("create directory", &data))?;
+        Ok(Replacement { temp, record, root, data })
     }
 
     /// Returns the bytes that [`Self::begin_copy`] needs, or `None` if the volume cannot be copied.
@@ -412,7 +448,7 @@ impl Volumes {
             let new = blocking("syncing a volume", move || new.finish().map(|()| new)).await?;
             let (volumes, name) = (new.temp.volumes.clone(), new.record.name.clone());
             let _alone = volumes.inner.locks.acquire(&name).await;
-            new.commit(set_aside_name(&name)?).await
+            new.commit(set_aside_name(&name)?, false).await
         })
         .await
     }

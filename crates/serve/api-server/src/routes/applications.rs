@@ -77,7 +77,12 @@ async fn cancel(
 ) -> Result<(), ApiError> {
     principal.audit_event.is_about("cancel", Application::KIND, &name);
     admission::application::require(&principal, &*daemon.cluster.state().await?, &name, Verb::Operate)?;
-    let user = principal.name();
+    let (user, status) = (principal.name(), application::status(&*daemon.cluster.state().await?, &name));
+    if status.running().is_some_and(|deployment| deployment.stage.replaces_data()) {
+        return Err(ApiError::conflict(format!(
+            "cannot cancel the rollback of {name} while it replaces the data. Wait for it, and then roll back again"
+        )));
+    }
     daemon.cluster.update_status::<Application>(&name, |_, status| status.cancel(&user)).await?;
     Ok(())
 }

@@ -23,6 +23,7 @@ export interface Order {
   Release?: number;
   /** Whether a rollback may give mount points other data than they have now. */
   Confirmed?: boolean;
+  WithData?: boolean;
   Volumes?: boolean;
 }
 

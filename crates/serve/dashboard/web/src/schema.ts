@@ -75,6 +75,8 @@ export const PATHS = {
   InspectQuotaResource: "/gantry/resources/quota/{name}",
   ListRebalanceResources: "/gantry/resources/rebalance",
   InspectRebalanceResource: "/gantry/resources/rebalance/{name}",
+  ListRecoveryResources: "/gantry/resources/recovery",
+  InspectRecoveryResource: "/gantry/resources/recovery/{name}",
   ListReleaseResources: "/gantry/resources/release",
   InspectReleaseResource: "/gantry/resources/release/{name}",
   ListRemovalResources: "/gantry/resources/removal",
@@ -184,6 +186,8 @@ export interface Operations {
   InspectQuotaResource: { parameters: { name: string; }; response: QuotaResource };
   ListRebalanceResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<RebalanceResource> };
   InspectRebalanceResource: { parameters: { name: string; }; response: RebalanceResource };
+  ListRecoveryResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<RecoveryResource> };
+  InspectRecoveryResource: { parameters: { name: string; }; response: RecoveryResource };
   ListReleaseResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReleaseResource> };
   InspectReleaseResource: { parameters: { name: string; }; response: ReleaseResource };
   ListRemovalResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<RemovalResource> };
@@ -225,7 +229,7 @@ export type ActiveInjections = { Injections: Array<Injection>; Warnings: Array<s
 export type Alert = { About: string; Advice: string; IsOfCluster?: boolean; Node?: string; Rule: string; Severity: Severity; SilencedBy?: Array<string>; Since: string; Summary: string; };
 export type AppArmor = { Mode?: string; };
 export type AppArmorInput = { Mode?: string; };
-export type ApplicationInput = { Deadline?: string | null; Faults?: Array<FaultSpecInput> | null; IsRollback?: boolean; PortMoves?: PortMovesInput; Prune?: boolean; RemoveFirst?: Array<string>; RemoveLast?: Array<string>; SecretKey?: SecretKeyInput; Services?: Record<string, ComponentInput>; Submitter?: string | null; Trace?: string; };
+export type ApplicationInput = { Deadline?: string | null; Faults?: Array<FaultSpecInput> | null; IsRollback?: boolean; PortMoves?: PortMovesInput; ProjectFiles?: Record<string, ProjectFileInput>; Prune?: boolean; RemoveFirst?: Array<string>; RemoveLast?: Array<string>; RestoredSnapshot?: DataSnapshotInput | null; SecretKey?: SecretKeyInput; Services?: Record<string, ComponentInput>; Submitter?: string | null; Trace?: string; };
 export type ApplicationResource = { Kind: "application"; Metadata: Metadata; Spec: ApplicationInput; Status: ApplicationStatus | null; };
 export type ApplicationStatus = { Deployments: Array<DeploymentStatus>; };
 export type Artifact = { Config?: string | null; Digest?: string; Documents: Array<Document>; Kind: string; };
@@ -238,13 +242,13 @@ export type Availability = "active" | "pause" | "drain";
 export type BackupConfigInput = { Environment?: Record<string, string>; Password?: string; PruneEnvironment?: Record<string, string>; ReadOnly?: boolean; Root: string; Schedule?: string; };
 export type BackupConfigResource = { Kind: "backup-config"; Metadata: Metadata; Spec: BackupConfigInput; Status: BackupStatus | null; };
 export type BackupCoverage = { BackedUpAt: string | null; Bytes: number; CheckedAt: string | null; Omitted: Array<string>; Service: string; ServiceID: string; Status: BackupHealth; VerifiedAt: string | null; };
-export type BackupHealth = "none" | "read-only" | "paused" | "failed" | "check-failed" | "verify-failed" | "shrunk" | "pending" | "ok";
+export type BackupHealth = "none" | "shared" | "read-only" | "paused" | "failed" | "check-failed" | "verify-failed" | "shrunk" | "pending" | "ok";
 export type BackupHistoryInput = { Backups?: Array<BackupRecordInput>; Checks?: number; Origin?: string; State?: OriginStateInput; Volumes?: Array<string>; };
 export type BackupHistoryResource = { Kind: "backup-history"; Metadata: Metadata; Spec: BackupHistoryInput; Status: null; };
 export type BackupRecordInput = { Bytes: number; ID: string; IsComplete: boolean; IsDump: boolean; ShrunkFrom?: number | null; Time: string; };
 export type BackupRef = { Destination: string; ID: string; Origin: string; Repository: string; };
 export type BackupSource = { Command?: string | null; ID: string; };
-export type BackupStatus = { AttemptedAt: string | null; Error: string; Origin: string; Root: string; SucceededAt: string | null; };
+export type BackupStatus = { AttemptedAt: string | null; Error: string; Origin: string; RecordedBackups: string; Root: string; SucceededAt: string | null; };
 export type BackupView = { Cluster: string; Complete: boolean; ID: string; IsCurrent: boolean; IsUnknown: boolean; Origin: string; Repository: string; Snapshot: string; Source: string; Time: string; };
 export type Bandwidth = { Limit: number; Promised: number; };
 export type BandwidthInput = { Limit?: number; Promised?: number; };
@@ -284,13 +288,15 @@ export type CsiAction = "create" | "attach" | "mount" | "unmount" | "detach" | "
 export type CsiFailure = { Message: string; Operation: CsiOperation; };
 export type CsiOperation = { Action: CsiAction; ID: string; NodeID: string; TaskID?: string | null; Volume: string; };
 export type CsiVolume = { AccessibleTopology: Array<Topology>; CapacityBytes: number; GantryAttachRequired: boolean; VolumeContext: Record<string, string>; VolumeID: string; };
+export type DataSnapshotInput = { ID?: string; IsSetAside?: boolean; Nodes?: Record<string, NodeDataInput>; TakenAt?: string | null; };
 export type DependencyInput = { Condition?: ConditionInput; Optional?: boolean; Restart?: boolean; };
 export type DeploymentState = "running" | "succeeded" | "failed" | "cancelled";
-export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; StartedFaults: Array<string>; State: DeploymentState; User: string; };
+export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; HasSwapped?: boolean; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; StartedFaults: Array<string>; State: DeploymentState; Stopped?: Array<string>; Tasks?: Array<string>; User: string; };
 export type DeviceMapping = { CgroupPermissions: string; PathInContainer: string; PathOnHost: string; };
 export type DeviceMappingInput = { CgroupPermissions?: string; PathInContainer?: string; PathOnHost?: string; };
 export type DeviceRequest = { Capabilities: Array<Array<string>> | null; Count: number; DeviceIDs: Array<string> | null; Driver: string; Options: Record<string, string> | null; };
 export type DeviceRequestInput = { Capabilities?: Array<Array<string>> | null; Count?: number; DeviceIDs?: Array<string> | null; Driver?: string; Options?: Record<string, string> | null; };
+export type DisasterRecoveryInput = Record<string, unknown>;
 export type DiscreteResource = { Kind?: string; Value?: number; };
 export type DiscreteResourceInput = { Kind?: string; Value?: number; };
 export type DistributedImage = { Error: string; Image: string; LacksCopies: boolean; Nodes: Array<string>; Services: Array<string>; Transfers: Array<TransferStatus>; };
@@ -306,6 +312,7 @@ export type EndpointModeInput = "vip" | "dnsrr";
 export type EndpointSpec = { Mode?: EndpointMode | ""; Ports?: Array<PortConfig>; };
 export type EndpointSpecInput = { Mode?: EndpointModeInput | ""; Ports?: Array<PortConfigInput>; };
 export type EntryPointConfigInput = { AsDefault?: boolean; Middlewares?: Array<string>; Names?: Array<string>; ProxyProtocol?: Array<SubnetInput>; TrustedProxies?: Array<SubnetInput>; };
+export type ExpiredBackups = { Backups: Array<string>; Parts: Array<Array<unknown>>; };
 export type Failure = { Reason: string; RolledBack: boolean; Service: string; Task: string; };
 export type FailureAction = "pause" | "continue" | "rollback";
 export type FailureActionInput = "pause" | "continue" | "rollback";
@@ -371,6 +378,7 @@ export type ListeningSocket = { Name: string; Port: Port; };
 export type ListeningSocketInput = { Name: string; Port: PortInput; };
 export type LogDriver = { Name: string; Options?: Record<string, string>; };
 export type LogDriverInput = { Name?: string; Options?: Record<string, string>; };
+export type LostNode = { Hostname: string; Labels: Record<string, string>; Replacement: string; };
 export type Machine = { HasData: boolean; IdleSince: string | null; Message: string; NodeID: string; Phase: MachinePhase; Since: string; UnhealthySince: string | null; };
 export type MachinePhase = "creating" | "running" | "draining" | "deleting" | "unknown";
 export type MachineTemplate = { Devices: Array<string>; EngineLabels: Record<string, string>; Options: Record<string, string>; Platform: unknown; Resources: unknown; };
@@ -398,6 +406,7 @@ export type NetworkAttachmentSpecInput = { ContainerID?: string; Names?: Array<s
 export type NetworkQos = { Inward: Bandwidth; Outward: Bandwidth; Priority: Priority; };
 export type NetworkQosInput = { Inward?: BandwidthInput; Outward?: BandwidthInput; Priority?: PriorityInput; };
 export type NodeActionInput = { Type: "reboot"; } | { Package: string; Type: "upgrade"; };
+export type NodeDataInput = { HostPaths?: Array<string>; Volumes?: Array<string>; };
 export type NodePlatform = { Architecture: string; OS: string; };
 export type NodePlatformInput = { Architecture?: string; OS?: string; };
 export type NodePoolInput = { IdleTimeoutSeconds?: number; JoinTimeoutSeconds?: number; Labels?: Record<string, string>; Max?: number; Min?: number; Options?: Record<string, string>; Priority?: number; Provider?: string; Schedules?: Array<ScheduledMinimumInput>; UnhealthyTimeoutSeconds?: number; };
@@ -411,8 +420,10 @@ export type NodeSnapshot = { TakenAt: string; Volumes: Record<string, string>; }
 export type NodeStep = "waiting" | "draining" | "running" | "recovering";
 export type ObjectName = { Kind: "service"; Name: string; } | { Kind: "network"; Name: string; } | { Kind: "secret"; Name: string; } | { Kind: "config"; Name: string; } | { Kind: "volume"; Name: string; };
 export type OciBundle = { Config: Record<string, unknown>; Id: string; Warnings: Array<string>; };
-export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes" | "Preload" | { Backup: BackupSource; } | { BackupSnapshot: string; } | "FindBackups" | { Prune: Array<string>; } | { Check: Array<unknown>; } | { Download: Array<unknown>; } | { Swap: string; } | { Revert: string; } | { Discard: string; } | { Load: OperationKindLoad; } | { Verify: Verification; };
+export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes" | "Preload" | { Backup: BackupSource; } | { BackupSnapshot: string; } | "FindBackups" | { BackupFiles: string; } | { RestoreFiles: BackupRef; } | { Prune: ExpiredBackups; } | { Check: Array<unknown>; } | { Download: Array<unknown>; } | { Swap: string; } | { Revert: string; } | { Discard: string; } | { Load: OperationKindLoad; } | { Verify: Verification; } | { TakeSnapshot: OperationKindTakeSnapshot; } | { StageSnapshot: OperationKindStageSnapshot; };
 export type OperationKindLoad = { backup: BackupRef; command: string; restore: string; };
+export type OperationKindStageSnapshot = { application: string; id: string; "is_set_aside": boolean; restore: string; };
+export type OperationKindTakeSnapshot = { application: string; id: string; keep: Array<string>; };
 export type OperationState = "running" | "succeeded" | "failed";
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
 export type OriginStateInput = "new" | "active" | "replaced" | "recovered";
@@ -424,7 +435,7 @@ export type Placement = { Constraints?: Array<string>; MaxReplicas?: number; Pla
 export type PlacementInput = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatformInput>; Preferences?: Array<PlacementPreferenceInput>; };
 export type PlacementPreference = { Spread?: SpreadOver | null; };
 export type PlacementPreferenceInput = { Spread?: SpreadOverInput | null; };
-export type Plan = { DueSince?: string | null; Failures?: number; Held?: Array<number>; Message?: string; Name: string; NextAt?: string | null; StartedAt?: string | null; State: PlanState; StepStartedAt?: string | null; Steps: Array<PlanStep>; SucceededAt?: string | null; Target?: Target | null; TaskID?: string | null; };
+export type Plan = { DueSince?: string | null; Failures?: number; Held?: Array<number>; Message?: string; Name: string; NextAt?: string | null; StartedAt?: string | null; State: PlanState; StepStartedAt?: string | null; Steps: Array<PlanStep>; SucceededAt?: string | null; Target?: Target | null; TaskID?: string | null; Warning?: string; };
 export type PlanState = "idle" | "running" | "paused" | "failed" | "complete" | "canceled";
 export type PlanStep = { Action: Action; Phase: string; Slot: number; State: StepState; };
 export type PlanView = { Plan: Plan; Service: string; ServiceID: string; Step: string; };
@@ -440,6 +451,7 @@ export type PriorityInput = "high" | "normal" | "low";
 export type Privileges = { AppArmor?: AppArmor | null; CredentialSpec?: CredentialSpec | null; NoNewPrivileges: boolean; SELinuxContext?: SelinuxContext | null; Seccomp?: SeccompFilter | null; };
 export type PrivilegesInput = { AppArmor?: AppArmorInput | null; CredentialSpec?: CredentialSpecInput | null; NoNewPrivileges?: boolean; SELinuxContext?: SelinuxContextInput | null; Seccomp?: SeccompFilterInput | null; };
 export type Progress = { Done: boolean; Message: string; };
+export type ProjectFileInput = { Data?: string; GID?: number; Mode?: number; UID?: number; };
 export type ProviderView = { CACertificate: string; ClientID: string; ClientSecret?: string; CreatedAt?: string | null; GroupsClaim: string; HasPassword?: boolean | null; Issuer: string; Members?: Array<string> | null; Name: string; NameClaim: string; Path?: string | null; Scopes: Array<string>; Version: number; };
 export type PublishMode = "ingress" | "host";
 export type PublishModeInput = "ingress" | "host";
@@ -459,11 +471,16 @@ export type QuotaStatus = { Asked: { MemoryBytes: number; NanoCPUs: number; Serv
 export type RebalanceInput = { Services: Array<string>; TimeoutSeconds: number; };
 export type RebalanceResource = { Kind: "rebalance"; Metadata: Metadata; Spec: RebalanceInput; Status: RebalanceStatus | null; };
 export type RebalanceStatus = { Current: TaskMove | null; Message: string; Moved: number; ServicesDone: number; Skipped: Record<string, string>; Slots: Array<number>; State: OperationState; };
+export type RecoveredImage = { Error: string; Name: string; };
+export type RecoveredService = { Application: string; BackedUpAt: string | null; Backup: BackupRef | null; Bytes: number; Failures: number; IsRestored: boolean; Message: string; Missing: Array<string>; Phase: RecoveryPhase; Since: string | null; WasRunning: boolean; };
+export type RecoveryPhase = "waiting" | "restoring" | "initializing" | "loading" | "restored" | "starting" | "running" | "stopped" | "failed";
+export type RecoveryResource = { Kind: "recovery"; Metadata: Metadata; Spec: DisasterRecoveryInput; Status: RecoveryStatus | null; };
+export type RecoveryStatus = { BackedUpAt: string | null; Files: Array<string>; Images: Record<string, RecoveredImage>; IsConfirmed: boolean; IsIdle: boolean; Nodes: Record<string, LostNode>; Services: Record<string, RecoveredService>; Source: string; Warnings: Array<string>; };
 export type RecreateInput = "if_needed" | "always" | "restart" | "never";
 export type RegistryInfo = { Address: string | null; Blobs: number; Directory: string; Reclaimable: BlobUsage; Repositories: Array<Repository>; Size: number; };
 export type ReleaseFiles = { BuildLog: string; Compose: ComposeFile | null; };
 export type ReleaseFilesInput = { BuildLog?: string; Compose?: ComposeFileInput | null; };
-export type ReleaseInput = { Dependencies?: Record<string, Record<string, DependencyInput>>; Faults?: Array<FaultSpecInput>; Files?: ReleaseFilesInput; Number?: number; Services?: Record<string, ServiceSpecInput>; Source?: string; TrackedImages?: Array<string>; User?: string; };
+export type ReleaseInput = { Dependencies?: Record<string, Record<string, DependencyInput>>; Faults?: Array<FaultSpecInput>; Files?: ReleaseFilesInput; Number?: number; Services?: Record<string, ServiceSpecInput>; Snapshot?: DataSnapshotInput | null; Source?: string; TrackedImages?: Array<string>; User?: string; };
 export type ReleaseResource = { Kind: "release"; Metadata: Metadata; Spec: ReleaseInput; Status: ReleaseStatus | null; };
 export type ReleaseState = "running" | "staged" | "succeeded" | "failed" | "cancelled" | "aborted";
 export type ReleaseStatus = { Reason: string; StagedServices: Array<string>; State: ReleaseState; };
@@ -517,7 +534,7 @@ export type SilenceResource = { Kind: "silence"; Metadata: Metadata; Spec: Silen
 export type SocketView = { CreatedAt?: string | null; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Only: Array<Grant>; Path?: string | null; User: string; Version: number; };
 export type SpreadOver = { SpreadDescriptor: string; };
 export type SpreadOverInput = { SpreadDescriptor?: string; };
-export type Stage = "release_ports" | "acquire_ports" | "services";
+export type Stage = "snapshot" | "copy_data" | "stop_services" | "swap_data" | "revert_data" | "release_ports" | "acquire_ports" | "services";
 export type StartReason = "bootstrap" | "join" | "restart" | "replace" | "restore";
 export type StatusReport = { Alerts: Array<Alert>; Cluster: ClusterSummary | null; IsWorker: boolean; Status: OverallStatus; Unknown: Array<string>; };
 export type StepState = "pending" | "complete" | "skipped" | "failed";

@@ -76,7 +76,7 @@ interface Version {
   isPartial?: boolean;
 }
 
-export type Release = Required<Omit<ReleaseInput, "Files">> & ReleaseStatus & { Created: string };
+export type Release = Required<Omit<ReleaseInput, "Files" | "Snapshot">> & Pick<ReleaseInput, "Snapshot"> & ReleaseStatus & { Created: string };
 
 /** Fetches an application's releases, newest first. */
 export async function releases(application: string, signal?: AbortSignal): Promise<Release[]> {

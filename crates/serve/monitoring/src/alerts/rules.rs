@@ -69,6 +69,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("BackupCheckFailed", "The last check of a service's backups has found damage, or could not run"),
     ("BackupVerifyFailed", "A copy of a service has not worked with the data of its backup"),
     ("BackupPaused", "A service is not backed up, because it has other data than its backups"),
+    ("RecoveryUnconfirmed", "The cluster was recovered from backups, and no user has confirmed that the old one is gone"),
     ("BackupShrunk", "The last backup of a service is much smaller than earlier ones"),
     ("BackupOverdue", "A scheduled backup is not running, and has not completed one hour after it was due"),
     (INVALID_RULES_ALERT, "The `alert-rules` file is invalid, so the daemon keeps using the rules that it last loaded successfully"),

@@ -148,6 +148,15 @@ fn add(labels: &mut BTreeMap<String, String>, node: &Node, path: &str, key: &str
     }
 }
 
+/// Returns the project's own `x-gantry.snapshot`.
+pub fn has_snapshots(project: &Project, notes: &mut Diagnostics) -> bool {
+    let value = &project.extensions.strings(KEY)["snapshot"];
+    if !value.is_null() && value != "true" && value != "false" {
+        notes.refuse(format!("{KEY}.snapshot"), "expected true or false");
+    }
+    value == "true"
+}
+
 /// Returns the labels that the project's own `x-gantry.backup` gives its services.
 pub fn backup_defaults(project: &Project, notes: &mut Diagnostics) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
@@ -180,24 +189,22 @@ pub fn inherit_backups(
         false => Volume::is_project_path(&dir, mount) || mount.is_node_bound(),
     };
     let data = Vec::from_iter(spec.task_template.mounts().iter().filter(|mount| is_data(mount)));
-    // A service whose data an earlier one also writes to needs no backups of its own.
-    let has_all = |other: &Service| {
-        let is_shared = |mount: &&Mount| {
+    // A service needs no backups of its own if those of an earlier one have all of its data.
+    let is_covered_by = |(key, service): (&String, &Service)| {
+        let settings = service.extensions.strings(KEY);
+        let (backup, other) = (&settings["backup"], ServiceContext { key, service, ..*subject });
+        let has = |mount: &&Mount| {
             let own =
                 subject.service.volumes.iter().find(|it| it.target == mount.target && !it.source.is_empty());
-            own.is_some_and(|own| other.volumes.iter().any(|it| it.source == own.source && !it.read_only))
+            own.is_some_and(|own| service.volumes.iter().any(|it| it.source == own.source && !it.read_only))
+                && (mount.is_volume() || backup["exclude-binds"].is_null())
         };
-        data.iter().all(is_shared)
+        let saves_volumes = backup != "false" && backup["enabled"] != "false" && backup["command"].is_null();
+        let always_runs =
+            service.profiles.is_empty() && settings.get("job").is_none() && keeps_running(&other);
+        key.as_str() < subject.key && saves_volumes && always_runs && data.iter().all(has)
     };
-    let earlier = subject.project.services.iter().chain(&subject.project.disabled);
-    let mut earlier = earlier.filter(|(key, _)| key.as_str() < subject.key);
-    let is_covered = earlier.any(|(key, service)| {
-        let other = ServiceContext { key, service, ..*subject };
-        service.profiles.is_empty()
-            && ["backup", "job"].iter().all(|key| service.extensions.strings(KEY)[key].is_null())
-            && keeps_running(&other)
-            && has_all(service)
-    });
+    let is_covered = subject.project.services.iter().chain(&subject.project.disabled).any(is_covered_by);
     let needs_backups = !data.is_empty() && !is_covered && keeps_running(subject) && !job::is_job(spec);
     if spec.enables(backup::LABEL) || needs_backups && !spec.labels.contains_key(backup::LABEL) {
         let inherited = defaults.iter().filter(|(label, _)| *label != backup::LABEL || !spec.enables(label));

@@ -461,3 +461,30 @@ fn volumes_from_takes_precedence_over_the_volumes_of_the_image() {
         ["/own"]
     );
 }
+
+#[test]
+fn the_backup_setting_of_a_project_reaches_each_service_that_has_data_of_its_own() {
+    let text = "
+x-gantry: {backup: {keep-last: 2}}
+services:
+  assets: {image: x, volumes: ['./uploads:/uploads:ro']}
+  cache: {image: x, volumes: [cache:/cache], x-gantry: {backup: false}}
+  db: {image: x, volumes: [db:/db], x-gantry: {backup: {command: dump, restore-command: load, keep-last: 9}}}
+  migrate: {image: x, volumes: [./uploads:/uploads]}
+  monitor: {image: x, volumes: ['/proc:/host/proc', '/srv/other:/other']}
+  proxy: {image: x, volumes: ['./proxy.conf:/conf:ro']}
+  web: {image: x, volumes: [./uploads:/uploads], depends_on: {migrate: {condition: service_completed_successfully}}}
+  worker: {image: x, volumes: [./uploads:/files]}
+volumes: {cache: {}, db: {}}
+";
+    let request = Request { dir: "/shop".to_owned(), ..Request::default() };
+    let convert =
+        |text: &str| application(&load(&request, &Memory(text.to_owned())).unwrap().project, &facts());
+    let services = convert(text).unwrap().services;
+    let kept = services
+        .iter()
+        .filter_map(|(key, it)| Some(format!("{key}={}", it.labels.get("gantry.backup.keep-last")?)));
+    assert_eq!(Vec::from_iter(kept), ["db=9", "proxy=2", "web=2"]);
+    let refused = convert(&text.replace("{keep-last: 2}", "{command: dump}")).unwrap_err().to_string();
+    assert!(refused.contains("x-gantry.backup.command: set this in a service"), "{refused}");
+}

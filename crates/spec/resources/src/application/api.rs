@@ -43,6 +43,8 @@ pub struct DeployRequest {
     /// If this field is set, the deployment records `services` as a new release. The value describes where
     /// the release came from, such as a directory or a commit.
     pub release_source: Option<String>,
+    /// Whether the release records a snapshot of the application's data before it changes anything.
+    pub snapshot: bool,
     /// The Compose file and build log to store with the release.
     #[serde(skip_serializing_if = "ReleaseFiles::is_empty")]
     pub release_files: ReleaseFiles,
@@ -128,6 +130,9 @@ pub struct RollbackRequest {
     pub release: Option<u64>,
     /// Registry credentials by service key, encoded like `X-Registry-Auth`. Other services keep theirs.
     pub registry_auth: BTreeMap<String, PullAuth>,
+    /// Whether the data returns too, to the snapshot that was taken when the release was replaced. This needs
+    /// `Confirmed`.
+    pub with_data: bool,
     /// Whether a mount point may get other data than it has now. Otherwise the request fails with 409 and the
     /// kind `confirmation-required`.
     pub confirmed: bool,

@@ -28,16 +28,17 @@ impl ApplicationStatus {
     /// Returns whether a request that was made at `generation` can be carried out. With `replace`, it would
     /// cancel a running deployment.
     pub fn accepts(&self, generation: u64, replace: bool) -> bool {
-        self.generation() == generation && (replace || self.running().is_none())
+        self.generation() == generation
+            && self.running().is_none_or(|it| replace && !it.stage.replaces_data())
     }
 
-    /// Cancels the running deployment. Returns `false` if no deployment is running.
+    /// Cancels the running deployment. Returns `false` if none is running, or if it is replacing data.
     ///
     /// Service updates that have already started continue, but no other service is created or updated.
     pub fn cancel(&mut self, user: &str) -> bool {
         let running =
             self.deployments.last_mut().filter(|deployment| deployment.state == DeploymentState::Running);
-        let Some(deployment) = running else { return false };
+        let Some(deployment) = running.filter(|it| !it.stage.replaces_data()) else { return false };
         (deployment.state, deployment.error) = (DeploymentState::Cancelled, format!("cancelled by {user}"));
         true
     }
@@ -74,6 +75,16 @@ impl DeploymentState {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
+    /// The nodes take a snapshot of the data.
+    Snapshot,
+    /// For a rollback with data, the nodes copy the snapshot while the services run.
+    CopyData,
+    /// All services stop.
+    StopServices,
+    /// The nodes swap the copies in.
+    SwapData,
+    /// One of those three steps has failed, and the nodes return to the previous data.
+    RevertData,
     /// Published ports that are moving to another service are removed from their current service.
     #[default]
     ReleasePorts,
@@ -81,6 +92,13 @@ pub enum Stage {
     AcquirePorts,
     /// Services are created or updated in dependency order.
     Services,
+}
+
+impl Stage {
+    /// Returns whether the step is a part of replacing the data, which must not be left half done.
+    pub fn replaces_data(self) -> bool {
+        matches!(self, Self::CopyData | Self::StopServices | Self::SwapData | Self::RevertData)
+    }
 }
 
 /// The status of one deployment. Services are identified by their Compose keys.
@@ -100,6 +118,15 @@ pub struct DeploymentStatus {
     pub state: DeploymentState,
     /// The current or last step.
     pub stage: Stage,
+    /// The tasks that carry the current step out on the nodes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tasks: Vec<gantry_model::id::TaskId>,
+    /// The services that were stopped so that their data could be replaced.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped: BTreeSet<gantry_model::id::ServiceId>,
+    /// Whether a node may have swapped its data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_swapped: bool,
     /// Services whose dependencies were met and whose desired spec has been applied.
     pub applied: BTreeSet<String>,
     /// The subset of applied services that were created or updated.

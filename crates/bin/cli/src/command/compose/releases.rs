@@ -33,6 +33,7 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
         ("USER", "User"),
         ("SOURCE", "Source"),
         ("SERVICES", "Services"),
+        ("SNAPSHOT", "Snapshot"),
         ("REASON", "Reason"),
     ];
     let (mut list, releases) = (List::new(&columns, "Number"), releases::all(&name, context).await?);
@@ -49,6 +50,7 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
             // The reason may include health check output.
             state => (state.as_str(), release.status.reason.replace(char::is_control, " ")),
         };
+        let snapshot = release.spec.snapshot.as_ref().filter(|it| it.taken_at.is_some());
         list.push([
             ("Number", release.spec.number.to_string()),
             ("State", state.to_owned()),
@@ -59,6 +61,7 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
             ("User", release.spec.user.clone()),
             ("Source", release.spec.source.clone()),
             ("Services", release.changes(&releases[..index]).join(", ")),
+            ("Snapshot", snapshot.map(|it| it.id.clone()).unwrap_or_default()),
             ("Reason", reason),
         ]);
     }
@@ -74,6 +77,9 @@ pub struct RollbackArgs {
     /// Show what would change without applying it
     #[arg(long)]
     dry_run: bool,
+    /// Also return the data to the snapshot that was taken when the release was replaced
+    #[arg(long)]
+    with_data: bool,
     /// Don't ask for confirmation if a mount point would get empty or older data
     #[arg(short, long)]
     yes: bool,
@@ -86,9 +92,10 @@ pub struct RollbackArgs {
 /// Redeploys an earlier release as a new release.
 pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> Result<()> {
     let name = files.name(context).await?;
-    let RollbackArgs { number: release, dry_run, yes, quiet } = arguments;
+    let RollbackArgs { number: release, dry_run, with_data, yes, quiet } = arguments;
     let context = context.quiet(quiet);
-    let request = |confirmed| RollbackRequest { release, dry_run, confirmed, ..RollbackRequest::default() };
+    let request =
+        |confirmed| RollbackRequest { release, dry_run, with_data, confirmed, ..RollbackRequest::default() };
     let run = async |confirmed| releases::roll_back(&name, request(confirmed), &context).await;
     prompt::with_confirmation(yes, run).await
 }

@@ -40,6 +40,9 @@ pub struct Arguments {
     /// same image
     #[arg(long)]
     allow_shared_volumes: bool,
+    /// Take a snapshot of the application's data first, for `gantry rollback --with-data`
+    #[arg(long)]
+    snapshot: bool,
     /// Scale SERVICE to NUMBER replicas, overriding the Compose file
     #[arg(long, value_name = "SERVICE=NUMBER")]
     scale: Vec<String>,
@@ -167,6 +170,7 @@ impl Arguments {
             remove_orphans: self.remove_orphans,
             allow_shared_volumes: self.allow_shared_volumes,
             confirmed: self.yes,
+            snapshot: self.snapshot,
             renew_anon_volumes: self.renew_anon_volumes,
             timeout: self.timeout,
             wait_timeout: self.wait_timeout,

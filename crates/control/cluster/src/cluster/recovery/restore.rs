@@ -284,10 +284,11 @@ fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
         .map_err(|e| Error::from_cause("prepare the restored state", &e))
 }
 
-/// Ends the volume moves, removals and plans in a restored state. Resuming an old move or removal could
-/// delete a volume that is now in use again.
+/// Ends the volume moves, removals, plans and rollbacks with data in a restored state. Resuming an old move or
+/// removal could delete a volume that is now in use again.
 fn drop_operations(old: &mut State) -> Result<()> {
-    let changes = gantry_planner::plans::reset(old);
+    let changes =
+        [gantry_planner::plans::reset(old), gantry_planner::application::snapshot::reset(old)].concat();
     apply(old, &changes)?;
     let kinds = [VolumeMove::KIND, Removal::KIND, NodeRollout::KIND, Rebalance::KIND];
     let moves = kinds.into_iter().flat_map(|kind| old.resources().of_kind(kind).iter());

@@ -50,7 +50,10 @@ pub(super) fn reconcile(draft: &mut Draft<'_>, id: &ServiceId) {
     for index in 0..service.plans.len() {
         advance(draft, &mut service, index);
     }
-    let tasks = draft.state.tasks_and_calls(id).filter(|task| task.operation.is_some());
+    let tasks = draft
+        .state
+        .tasks_and_calls(id)
+        .filter(|task| task.operation.as_ref().is_some_and(|it| !it.host.is_empty()));
     let abandoned =
         tasks.filter(|task| service.plans.iter().all(|plan| plan.task_id.as_ref() != Some(&task.id)));
     for task in abandoned.map(Arc::clone).collect::<Vec<_>>() {

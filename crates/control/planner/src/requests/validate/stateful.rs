@@ -1,7 +1,8 @@
 //! Validation of stateful services, plans, backups and affinity rules.
 
 use super::{ValidationError, spec};
-use crate::plan_spec::{PlanSpecs, timetable};
+use crate::backup::has_bind_mount;
+use crate::plan_spec::{BackupSpec, PlanSpecs, timetable};
 use crate::settings::ServiceSettings;
 use crate::staging;
 use crate::state::State;
@@ -114,26 +115,41 @@ fn check_plans(state: &State, wanted: &ServiceSpec, plans: &PlanSpecs) -> Result
              backup.command and backup.restore-command instead"
         ));
     }
-    let mut data = wanted.task_template.mounts().iter().filter(|mount| mount.is_writable_data());
-    match data.clone().next().filter(|_| !data.any(Mount::is_node_bound)) {
-        Some(mount) => spec(format!(
-            "cannot back up {}, because it is not a local volume. Use a volume, or set backup.command and \
-             backup.restore-command",
-            mount.source
-        )),
+    let is_saved = |mount: &Mount| {
+        mount.is_node_bound() && mount.is_writable_data() || has_bind_mount(wanted, Some(backup), mount)
+    };
+    match omitted(wanted, backup).next().filter(|_| !wanted.task_template.mounts().iter().any(is_saved)) {
+        Some((source, reason)) => spec(format!("cannot back up {source}, because {reason}")),
         None => Ok(()),
     }
 }
 
+/// Returns the data that backups leave out without having been told to, each with the reason and the remedy.
+fn omitted<'s>(wanted: &'s ServiceSpec, backup: &BackupSpec) -> impl Iterator<Item = (&'s str, String)> {
+    let is_omitted = |mount: &&Mount| {
+        mount.is_writable_data()
+            && !mount.is_node_bound()
+            && !has_bind_mount(wanted, Some(backup), mount)
+            && !backup.exclude.contains(&mount.target)
+    };
+    wanted.task_template.mounts().iter().filter(is_omitted).map(|mount| {
+        let reason = match mount.r#type.as_str() {
+            "bind" if !mount.source.contains("{{") => {
+                format!("it is not a bind mount of the project. Add {} to backup.include-binds", mount.target)
+            }
+            _ => "it is not a local volume. Use a volume, or set backup.command and backup.restore-command"
+                .into(),
+        };
+        (mount.source.as_str(), reason)
+    })
+}
+
 /// Warns about data that backups leave out, and about rules that name no service.
 pub(super) fn warnings(state: &State, wanted: &ServiceSpec, settings: &ServiceSettings) -> Vec<String> {
-    let plans = settings.valid_plans();
-    let copies_volumes =
-        plans.is_some_and(|plans| plans.backup().is_some_and(|backup| backup.command.is_none()));
-    let mounts = wanted.task_template.mounts().iter();
-    let omitted = mounts.filter(|mount| copies_volumes && mount.is_writable_data() && !mount.is_node_bound());
-    let omitted =
-        omitted.map(|mount| format!("backups omit {}, because it is not a local volume", mount.source));
+    let backup =
+        settings.valid_plans().and_then(|plans| plans.backup()).filter(|backup| backup.command.is_none());
+    let omitted = backup.into_iter().flat_map(|backup| omitted(wanted, backup));
+    let omitted = omitted.map(|(source, reason)| format!("backups omit {source}, because {reason}"));
     // An application's services are created one by one.
     let stack = wanted.labels.get(gantry_model::service::LABEL_STACK).map(|stack| format!("{stack}_"));
     let is_unknown = |name: &String| {

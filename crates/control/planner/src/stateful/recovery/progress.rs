@@ -1,9 +1,9 @@
 //! Advances a recovery, from the stored state alone.
 
-use super::{is_paused, records, slots};
+use super::is_paused;
 use crate::application::operations::{self, Lifecycle};
 use crate::application::{self, Submission};
-use crate::backup::{self, settings, siblings};
+use crate::backup::{self, records, settings, siblings, slots};
 use crate::change::Change;
 use crate::draft::Plan;
 use crate::edit::service_switched;
@@ -120,7 +120,9 @@ impl<'p> Pass<'p> {
     }
 
     fn edit(&mut self, service: &Service, change: impl FnOnce(&mut RecoveredService)) {
-        self.status.services.get_mut(&service.spec.name).into_iter().next().map(change).unwrap_or_default();
+        if let Some(item) = self.status.services.get_mut(&service.spec.name) {
+            change(item);
+        }
     }
 
     fn has_passed(&mut self, item: &RecoveredService, span: Duration) -> bool {
@@ -327,13 +329,14 @@ impl<'p> Pass<'p> {
             Some((name, _)) => return Ok((Phase::Restored, format!("waiting for service {name}"))),
             None => {}
         }
-        let lost = |service: &&Service| {
+        for service in &own {
             let kept =
                 records(self.state, service).into_iter().filter(|(name, it)| self.has_survived(name, it));
             let kept = Vec::from_iter(kept.map(|(name, _)| Volume::describe(&name)));
-            self.status.services[&service.spec.name].missing.iter().find(|it| !kept.contains(it)).cloned()
-        };
-        let reason = own.iter().find_map(lost).map(|data| format!("{data} has no backup"));
+            self.edit(service, |item| item.missing.retain(|data| !kept.contains(data)));
+        }
+        let missing = own.iter().find_map(|service| self.status.services[&service.spec.name].missing.first());
+        let reason = missing.map(|data| format!("{data} has no backup"));
         // The records must name the new nodes before a deployment checks them.
         for service in own.iter().filter(|_| reason.is_none()) {
             let moved = self.rebind(service);

@@ -1,5 +1,7 @@
 //! Decision logic of the deployment controller.
 
+mod data;
+
 use super::rollout::Rollout;
 use super::service_state::ServiceState;
 use super::{faults, is_up_to_date, ports, references, releases};
@@ -52,6 +54,10 @@ pub struct Deployer {
 
 #[derive(Debug, Default)]
 struct Timers {
+    /// The step that works on data, and when it began.
+    stage: Option<(Stage, Timestamp)>,
+    /// Time before which a failed step is not repeated.
+    retry_at: Option<Timestamp>,
     /// Time at which the wait for ports to be released began.
     ports_held: Option<Timestamp>,
     /// Time at which each service first had an unschedulable task.
@@ -73,6 +79,7 @@ impl Deployer {
         self.has_staged_release =
             state.resources().all::<Release>().any(|release| release.status.state == ReleaseState::Staged);
         let mut plan = Plan { changes: releases::finish(state), wake_at: None };
+        plan.changes.extend(data::remove_abandoned_tasks(state));
         for (key, (application, status)) in running {
             let timers = self.timers.entry(key).or_default();
             if plan.changes.is_empty() {
@@ -115,9 +122,17 @@ impl Step<'_> {
     /// Advances the deployment. The error identifies the service whose write was rejected.
     fn advance(&mut self, timers: &mut Timers) -> Result<(), Failure> {
         let spec = self.application.spec;
+        if self.status.stage.replaces_data() {
+            self.replace_data(timers);
+            return Ok(());
+        }
         if let Some(user) = spec.submitter.as_deref().filter(|user| !is_active(&self.state, user)) {
             self.status.state = DeploymentState::Cancelled;
             self.status.error = format!("cancelled because user {user} was removed or disabled");
+            return Ok(());
+        }
+        if self.status.stage == Stage::Snapshot {
+            self.take_snapshot(timers);
             return Ok(());
         }
         if self.status.stage == Stage::ReleasePorts {

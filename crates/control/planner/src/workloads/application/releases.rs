@@ -54,6 +54,7 @@ pub(super) fn record(
 ) -> u64 {
     let (name, all) = (&submission.name, releases(state, &submission.name));
     if let Some(last) = all.last().filter(|last| has_same_services(last.spec, new))
+        && submission.spec.restored_snapshot.is_none()
         && matches!(status_of(state, *last).state, ReleaseState::Succeeded | ReleaseState::Staged)
     {
         let mut edited = Release { tracked_images: new.tracked_images.clone(), ..last.spec.clone() };

@@ -7,6 +7,7 @@
 //! - an old version writes after a newer one only if a user has asked for it,
 //! - a container that a user has stopped gets no successor,
 //! - no backup or restore works on a volume that a container writes to,
+//! - a rollback with data changes all of an application's data or none,
 //! - a scheduler can always use what it has reserved,
 //! - a service that waits says why, and all run once the faults are repaired.
 //!
@@ -17,6 +18,7 @@ mod machine;
 mod operations;
 mod plans;
 mod reservation;
+mod snapshots;
 mod standby;
 
 use crate::cluster_volumes::Driver;
@@ -58,8 +60,12 @@ struct Model {
     saved: BTreeMap<String, u64>,
     /// The rows that each volume had before the restore with the given ID.
     set_aside: BTreeMap<(String, String), u64>,
+    /// The volumes and host paths that have been swapped and not reverted, by the ID of the rollback.
+    swapped: BTreeMap<String, BTreeSet<String>>,
     /// Whether the service with a volume per slot is stateful.
     has_members: bool,
+    /// Whether the application's releases take snapshots and are rolled back with them.
+    has_snapshots: bool,
     /// The current names of the services.
     names: [String; 6],
     /// The specs of each `up` since the last `down`.
@@ -76,7 +82,7 @@ struct Model {
 }
 
 impl Model {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, has_snapshots: bool) -> Self {
         let mut model = Self {
             world: World::new(NODES),
             deployer: Deployer::default(),
@@ -86,7 +92,9 @@ impl Model {
             acknowledged: BTreeMap::new(),
             saved: BTreeMap::new(),
             set_aside: BTreeMap::new(),
+            swapped: BTreeMap::new(),
             has_members: seed % 2 == 1,
+            has_snapshots,
             names: ["db", "files", "slots", "image", "web", "shared"].map(str::to_owned),
             releases: Vec::new(),
             backup: None,
@@ -123,6 +131,7 @@ impl Model {
                 return;
             }
             world.apply(&changes);
+            self.check_rollback();
         }
         self.fail("the plan does not come to rest");
     }
@@ -244,5 +253,6 @@ fn no_sequence_of_operations_and_faults_loses_an_acknowledged_write() {
     let sequences = std::env::var("GANTRY_SEQUENCES").map_or(100, |count| count.parse().expect("a number"));
     // Each of these has found a bug that occurs in fewer than one of a thousand sequences.
     let known = [755, 1383, 2602, 4065, 5988, 8263, 9325, 9555];
-    known.into_iter().chain(0..sequences).for_each(|seed| Model::new(seed).run());
+    known.into_iter().for_each(|seed| Model::new(seed, false).run());
+    (0..sequences).for_each(|seed| Model::new(seed, seed % 3 == 2).run());
 }

@@ -19,6 +19,7 @@ use gantry_cluster::ErrorKind;
 use gantry_endpoints::applications::{CheckDeployment, SubmitDeployment};
 use gantry_http_server::ApiError;
 use gantry_model::digest::Digest;
+use gantry_model::duration;
 use gantry_model::fault::FaultSpec;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
@@ -26,7 +27,9 @@ use gantry_model::team::OWNER_LABEL;
 use gantry_planner::application::data::{Proposal, SecondWriter};
 use gantry_planner::application::objects::{Claim, Claimant};
 use gantry_planner::application::removal::{self, DataConflict};
-use gantry_planner::application::{self, Submission, is_up_to_date, order, ownership, ports, references};
+use gantry_planner::application::{
+    self, Submission, is_up_to_date, order, ownership, ports, references, snapshot,
+};
 use gantry_planner::volume::pin::{self, Origin, PinError};
 use gantry_planner::{Ids, State, find, validate};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
@@ -37,6 +40,7 @@ use gantry_resources::application::{
     is_other_mode, is_part_of, service_key, without_added_labels,
 };
 use gantry_resources::release::{MAX_BUILD_LOG_LEN, MAX_FILE_SIZE, MAX_SOURCE_LEN, Release, ReleaseFiles};
+use gantry_resources::snapshot::DataSnapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -256,6 +260,48 @@ impl<'a> Admission<'a> {
         }
     }
 
+    /// Makes a rollback return the data to `snapshot`.
+    pub fn with_data(mut self, snapshot: Option<DataSnapshot>) -> Self {
+        self.spec.restored_snapshot = snapshot;
+        self
+    }
+
+    /// Returns the snapshot that the release is to record.
+    fn snapshot(&mut self, request: &DeployRequest) -> Result<Option<DataSnapshot>, ApiError> {
+        if let Some(restored) = &self.spec.restored_snapshot {
+            let nodes = restored.nodes.clone();
+            return Ok(Some(DataSnapshot { nodes, is_set_aside: true, ..DataSnapshot::default() }));
+        }
+        if request.snapshot && request.release_source.is_none() {
+            let warning =
+                "no snapshot is taken, because a deployment of only some services records no release";
+            self.response.warnings.push(warning.to_owned());
+        }
+        let is_wanted = request.snapshot && request.release_source.is_some();
+        is_wanted
+            .then(|| snapshot::plan(self.before, self.name))
+            .transpose()
+            .map(Option::flatten)
+            .map_err(refused)
+    }
+
+    /// Tells the user what a rollback with data does.
+    fn describe_data_rollback(&self) -> Option<String> {
+        let restored = self.spec.restored_snapshot.as_ref()?;
+        let time = restored.taken_at?.timestamp();
+        let age = self.daemon.cluster.now().duration_since(time).as_secs().max(0).unsigned_abs();
+        let age = duration::format(Duration::from_secs(if age < 600 { age } else { age / 60 * 60 }));
+        let omitted = snapshot::omitted(self.before, self.name, restored);
+        let omitted =
+            Vec::from_iter(omitted.iter().map(String::as_str).chain(["add-ons and other external services"]));
+        Some(format!(
+            "the data of {} returns to {time:.0}, which was {age} ago. Not rewound: {}. The data that was written \
+             since then is set aside",
+            self.name,
+            omitted.join(", ")
+        ))
+    }
+
     /// Looks up a service within this application. A deployment never modifies other applications' services.
     fn existing(&self, service: &str) -> Option<&'a Service> {
         let found = self.before.service_named(service).map(AsRef::as_ref);
@@ -275,12 +321,16 @@ impl<'a> Admission<'a> {
         if self.source != Source::Services {
             self.preflight().await?;
         }
+        let snapshot = self.snapshot(&request)?;
         // This comes last, because its errors name flags that would not help with the others.
         self.check_data(self.proposal(&request))?;
         if self.is_dry_run {
             return Ok(self.response);
         }
-        let submission = self.submission(request)?;
+        let mut submission = self.submission(request)?;
+        if let Some(release) = &mut submission.release {
+            release.snapshot = snapshot;
+        }
         principal.audit_event.is_about("deploy", Application::KIND, name);
         let changed = self.response.services.iter().filter(|(_, change)| **change != ServiceChange::Keep);
         let changed: Vec<&str> = changed.map(|(key, _)| key.as_str()).collect();
@@ -456,7 +506,8 @@ impl<'a> Admission<'a> {
             )));
         }
         let switches = proposal.switches(may_read);
-        let implicit = Vec::from_iter(switches.iter().filter(|it| !it.is_explicit).map(ToString::to_string));
+        let (implicit, data) = (switches.iter().filter(|it| !it.is_explicit), self.describe_data_rollback());
+        let implicit = Vec::from_iter(implicit.map(ToString::to_string).chain(data.clone()));
         if !request.confirmed && !implicit.is_empty() {
             let error = ApiError::conflict(implicit.join("\n"));
             return Err(error.of_kind(Some(gantry_api::error::ErrorKind::ConfirmationRequired)));
@@ -464,7 +515,7 @@ impl<'a> Admission<'a> {
         // A client's dry run lacks the volumes of images that it has yet to pull or build.
         let is_complete = !self.is_dry_run || proposal.is_restore;
         let shown = switches.iter().filter(|it| it.is_replaced || !it.is_explicit && is_complete);
-        self.response.warnings.extend(shown.map(ToString::to_string));
+        self.response.warnings.extend(shown.map(ToString::to_string).chain(data));
         Ok(())
     }
 

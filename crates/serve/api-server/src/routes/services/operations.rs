@@ -12,6 +12,7 @@ use gantry_endpoints::applications::{
 use gantry_http_server::ApiError;
 use gantry_model::pull_auth::PullAuth;
 use gantry_planner::application::operations::{self, Lifecycle};
+use gantry_planner::application::snapshot;
 use gantry_rbac::Verb;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, LifecycleRequest, ServiceChange};
 use std::collections::BTreeMap;
@@ -78,7 +79,9 @@ pub async fn roll_back(
     set_credentials(&mut deployment, body.registry_auth);
     let admission =
         Admission::new(&daemon, &principal, &state, &name, Source::Rollback(release.number), body.dry_run);
-    let mut response = admission.deploy(deployment).await?;
+    let data =
+        body.with_data.then(|| snapshot::find(&state, &name, release.number)).transpose().map_err(refused)?;
+    let mut response = admission.with_data(data.cloned()).deploy(deployment).await?;
     // An earlier secret may contain a revoked password.
     for (key, change) in &response.services {
         let ServiceChange::Update(fields) = change else { continue };

@@ -138,10 +138,33 @@ export function BackupCoverage() {
         rows={all.map(({ ServiceID: id, Service: name, Status: status, BackedUpAt: taken, Bytes: size, CheckedAt: checked, VerifiedAt: verified, Omitted: omitted }) => ({
           key: id,
           text: `${name} ${status}`,
-          cells: [<a href={to("services", id)}>{name}</a>, <State state={status} as={status === "ok" ? "good" : ["none", "pending", "read-only"].includes(status) ? "off" : "bad"} />,
+          cells: [<a href={to("services", id)}>{name}</a>, <State state={status} as={status === "ok" ? "good" : ["none", "shared", "pending", "read-only"].includes(status) ? "off" : "bad"} />,
             taken ? ago(taken) : "none", taken && bytes(size), checked ? ago(checked) : "none", verified ? ago(verified) : "none", omitted.join(", "),
             ["paused", "shrunk"].includes(status) && <button type="button" class="small" onClick={() => confirm(id, name, status === "paused")}>Confirm data</button>],
         }))} />
+    </Card>
+  );
+}
+
+/** The progress of `gantry backup recover`, until it is confirmed. */
+export function Recovery() {
+  const [found, , again] = usePolled((signal) => read("here", "ListRecoveryResources", {}, signal), 2_000);
+  const status = found?.[0]?.Status;
+  if (!status) return null;
+  const confirm = () => ask({
+    title: "Confirm that the old cluster is gone", verb: "Confirm",
+    text: "Backups, jobs, Git deployments and notifications will resume. Services that still wait for their data stay stopped. Do not confirm a drill.",
+    command: () => "gantry backup confirm --recovery",
+    run: () => act("here", "/gantry/backups/recovery", { Confirm: true }).then(again),
+  });
+  return (
+    <Card title="Recovery">
+      <List label="recovered services" none="The cluster had no services." head={["Service", "State", "Backup", "Message"]}
+        rows={Object.entries(status.Services).map(([name, { Phase: phase, BackedUpAt: taken, Message: message }]) => ({
+          key: name,
+          cells: [name, <State state={phase} as={phase === "running" ? "good" : phase === "failed" ? "bad" : phase === "stopped" ? "off" : "busy"} />, taken ? ago(taken) : "none", message],
+        }))} />
+      <div class="actions"><button type="button" onClick={confirm}>Confirm recovery</button></div>
     </Card>
   );
 }

@@ -12,7 +12,7 @@ import { ask, Card, Facts, List, Page, State, Trouble, usePolled, type Bulk, typ
 import { ago, bytes, many, quoted } from "../words";
 import { Happened, isAbout } from "./events";
 import { NodeState } from "./overview";
-import { BackupCoverage, ServiceBackups } from "./plans";
+import { BackupCoverage, Recovery, ServiceBackups } from "./plans";
 
 function askToCreate(then: () => void): void {
   const options = (size: string): Record<string, string> => (size ? { filesystem: "btrfs", size } : {});
@@ -62,6 +62,7 @@ export function Volumes() {
       {!noSystem.value && nodes.value.size > 0 && <BoundVolumes />}
       {!noSystem.value && nodes.value.size > 1 && <Standbys />}
       {nodes.value.size > 0 && <ClusterVolumes />}
+      {nodes.value.size > 0 && <Recovery />}
       {nodes.value.size > 0 && <BackupCoverage />}
       {!noSystem.value && <BackupDestination />}
     </Page>

@@ -362,7 +362,8 @@ impl Runner<'_, '_> {
             _ => data,
         };
         let (env, repository) = (self.environment(slot), None);
-        let operation = Operation { host: host.id.clone(), kind, host_paths, env, repository };
+        let operation =
+            Operation { host: host.id.clone(), volumes: Vec::new(), kind, host_paths, env, repository };
         let now = Some(self.draft.now);
         let mut task = Task {
             id: self.draft.ids.task(),
@@ -469,6 +470,7 @@ impl Runner<'_, '_> {
                 runs(task)
             }
             (OperationKind::Discard(_), _) => true,
+            (OperationKind::TakeSnapshot { .. } | OperationKind::StageSnapshot { .. }, _) => false,
             (
                 OperationKind::Download(..)
                 | OperationKind::Verify(_)

@@ -45,7 +45,7 @@ pub struct Container {
 #[derive(Default)]
 pub struct Machine {
     pub volumes: BTreeMap<String, Directory>,
-    host_paths: BTreeMap<String, Directory>,
+    pub host_paths: BTreeMap<String, Directory>,
     /// The volumes on a disk that is not mounted.
     pub unmounted: Option<BTreeMap<String, Directory>>,
     /// Staged copies of incoming volume moves, by new data ID.
@@ -107,12 +107,12 @@ impl Machine {
         self.containers.values().flat_map(|it| &it.volumes).any(|it| it.name == volume)
     }
 
-    pub fn is_written(&self, volume: &str) -> bool {
-        self.containers
-            .values()
-            .filter(|it| it.is_running())
-            .flat_map(|it| &it.volumes)
-            .any(|it| it.name == volume)
+    /// Returns whether a running container has mounted a volume or host path.
+    pub fn is_written(&self, name: &str) -> bool {
+        self.containers.values().filter(|it| it.is_running()).any(|container| {
+            container.volumes.iter().any(|it| it.name == name)
+                || name.starts_with('/') && container.task.spec.mounts().iter().any(|it| it.source == name)
+        })
     }
 
     /// Advances one second and returns each writing task with the volume or path that it writes to.

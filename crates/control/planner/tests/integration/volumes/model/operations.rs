@@ -12,6 +12,7 @@ use gantry_model::service::{
     FailureAction, LIFECYCLE_LABEL, Scale, Service, ServiceMode, ServiceSpec, UpdateConfig,
 };
 use gantry_model::task::{Goal, Task, TaskCondition, TaskState, TaskVolume};
+use gantry_model::task_volume::is_set_aside;
 use gantry_planner::application::{self, Deployer, Submission, removal};
 use gantry_planner::usage::{self, Scope};
 use gantry_planner::volume::pin::Origin;
@@ -26,7 +27,7 @@ use gantry_resources::{RawResource, Resource, ResourceKey};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-const APPLICATION: &str = "shop";
+pub const APPLICATION: &str = "shop";
 const DATABASE_VOLUME: &str = "data";
 
 macro_rules! operations {
@@ -111,6 +112,21 @@ impl Model {
         self.counter += 1;
         let service = self.service(index);
         match operation {
+            // The managers refuse these, or make them wait.
+            Operation::Up
+            | Operation::Change
+            | Operation::ChangeToCrashing
+            | Operation::ChangeToUnstartable
+            | Operation::Rollback
+            | Operation::Down
+            | Operation::Rename
+                if self.is_replacing_data() => {}
+            Operation::Rollback | Operation::Idle | Operation::Compete if self.has_snapshots => {
+                self.roll_back_with_data()
+            }
+            Operation::SkipStep if self.has_snapshots => {
+                self.request(&PlanRequest::Verify(Default::default()))
+            }
             Operation::Up => {
                 self.up(self.releases.last().cloned().unwrap_or_else(|| self.file("app")), number)
             }
@@ -204,6 +220,11 @@ impl Model {
 
     pub(super) fn repair_all(&mut self) {
         (1..=NODES).for_each(|number| self.repair(number));
+        while self.is_replacing_data() {
+            self.seconds(5);
+        }
+        // A snapshot may fail, and then nothing is deployed.
+        self.has_snapshots = false;
         self.counter += 1;
         self.up(self.file("app"), 1);
         for index in [PER_SLOT, IMAGE_VOLUME, STATELESS, CLUSTER_VOLUME] {
@@ -246,7 +267,7 @@ impl Model {
     }
 
     /// Cancels the running deployment, and returns the application's generation.
-    fn cancel_deployment(&mut self) -> u64 {
+    pub(super) fn cancel_deployment(&mut self) -> u64 {
         let Some(stored) = self.world.state.resources().get::<Application>(APPLICATION) else { return 0 };
         let mut status = stored.status.clone();
         if status.cancel("alice") {
@@ -277,6 +298,10 @@ impl Model {
             },
             release: Some(Release {
                 services: specs.iter().map(|spec| (spec.name.clone(), spec.clone())).collect(),
+                snapshot: application::snapshot::plan(state, APPLICATION)
+                    .ok()
+                    .flatten()
+                    .filter(|_| self.has_snapshots),
                 ..Release::default()
             }),
             origin: Origin { node: Some(node(number)), is_rollback: false },
@@ -390,8 +415,9 @@ impl Model {
                 || self.world.state.task(id).is_some_and(|task| !task.status.state.is_terminal())
         });
         // After `down`, a user who removes one of two copies has to choose with `volume bind`.
-        let is_candidate =
-            |name: &&String| !(machine.is_cut_off || machine.mounts(name) || is_down && has_spare_copy);
+        let is_candidate = |name: &&String| {
+            !(machine.is_cut_off || machine.mounts(name) || is_down && has_spare_copy || is_set_aside(name))
+        };
         let names: BTreeSet<String> = machine.volumes.keys().filter(is_candidate).cloned().collect();
         let (changes, users) = usage::release_volumes(&self.world.state, &node(number), &names, Scope::All);
         machine.volumes.retain(|name, _| !names.contains(name) || users.contains_key(name));

@@ -53,8 +53,11 @@ impl Model {
             let Some(operation) = task.operation.as_ref().filter(|_| task.plan_job().is_none()) else {
                 continue;
             };
-            let is_done =
-                task.desired_state == TaskState::Complete && self.run_step(node, task.slot, &operation.kind);
+            let is_done = task.desired_state == TaskState::Complete
+                && match operation.host.is_empty() {
+                    true => self.run_on_data(node, operation),
+                    false => self.run_step(node, task.slot, &operation.kind),
+                };
             let state = if is_done { TaskState::Complete } else { TaskState::Failed };
             let status = TaskStatus { state, ..TaskStatus::default() };
             self.world.apply(&[Change::Status { task: task.id.clone(), status }]);

@@ -1,0 +1,234 @@
+//! `gantry up --snapshot` and `gantry rollback --with-data`.
+
+use crate::applications::Fixture;
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::random::Random;
+use acceptance::suite::{Case, case, full};
+use acceptance::wait;
+
+pub const CASES: &[Case<Fixture>] = &[
+    case("a rollback returns the code and the data, and can be undone", rollback),
+    full("a snapshot shows one moment with every way of copying", one_moment),
+    full("a snapshot that cannot be taken deploys nothing", refusals),
+    full("snapshots expire by count and for lack of space", expiry),
+    full("a power cut during a rollback leaves the old data or the new", power_cuts),
+];
+
+/// The migration writes its version to a volume, a directory and a file.
+fn file(version: u32) -> String {
+    format!(
+        "
+services:
+  migrate:
+    image: sample:1
+    command: [sh, -c, 'echo {version} | tee -a /data/rows /files/rows /sqlite; sync']
+    volumes: &mounts [data:/data, empty:/empty, ./files:/files, ./sqlite:/sqlite]
+  web:
+    image: sample:1
+    environment: {{VERSION: '{version}'}}
+    volumes: *mounts
+    restart: always
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+volumes: {{data: {{}}, empty: {{}}}}
+"
+    )
+}
+
+fn up(fixture: &Fixture, text: &str) {
+    let result = fixture.try_up(text, &["--snapshot"]);
+    assert_eq!(result.code, 0, "{result:?}");
+}
+
+/// Returns the running version, and the migrations that each kind of data has had.
+fn state(fixture: &Fixture) -> String {
+    let script = "echo $VERSION $(for f in /data/rows /files/rows /sqlite; do tr -d '\n' < $f; echo; done)";
+    wait::until("the service runs", WAIT_TIMEOUT, || {
+        let read = fixture.compose(&["exec", "-T", "web", "sh", "-c", script]);
+        wait::that(read.code == 0, read.err).map(|()| read.out.trim().to_owned())
+    })
+}
+
+fn snapshots(fixture: &Fixture) -> usize {
+    fixture.gantry().ok("volume ls -q --filter name=app_data.snapshot-").lines().count()
+}
+
+fn rollback(fixture: &Fixture) {
+    fixture.write("sqlite", "");
+    up(fixture, &file(1));
+    up(fixture, &file(2));
+    fixture.gantry().ok("volume prune --all --force");
+    assert_eq!((state(fixture).as_str(), snapshots(fixture)), ("2 12 12 12", 1));
+    let refused = fixture.compose(&["rollback", "--with-data"]);
+    assert!(refused.code != 0 && refused.err.contains("ago") && refused.err.contains("--yes"), "{refused:?}");
+    fixture.done(&["rollback", "--with-data", "--yes"]);
+    assert_eq!(state(fixture), "1 11 11 11");
+    fixture.done(&["rollback", "--with-data", "--yes"]);
+    assert_eq!(state(fixture), "2 122 122 122");
+
+    fixture.up(&file(3));
+    let refused = fixture.compose(&["rollback", "--with-data", "--yes"]).err;
+    assert!(refused.contains("release 5, which replaced it, was deployed without a snapshot"), "{refused}");
+}
+
+fn one_moment(fixture: &Fixture) {
+    // The volumes have reflinks, one is a btrfs volume, and the project is on another file system.
+    let (nodes, gantry) = (&fixture.nodes, fixture.gantry());
+    let (image, volumes) = (nodes.path("xfs.img"), gantry.ok("info --format {{.DockerRootDir}}"));
+    nodes.kill_daemon(1);
+    nodes.sh(1, &format!(
+        "truncate -s 2G {0}; mkfs.xfs -q -m reflink=1 {0}; cp -a {volumes} {0}.old; mount -o loop {0} {volumes}; cp -aT {0}.old {volumes}",
+        image.display()
+    ));
+    nodes.start_daemon(1);
+    let file = |version: u32| {
+        format!(
+            "
+services:
+  writer:
+    image: sample:1
+    command: [sh, -c, 'test -e /a/log && exec sleep 999; while true; do for d in a b c; do echo >> /$$d/log; done; done']
+    environment: {{VERSION: '{version}'}}
+    volumes: [reflink:/a, subvolume:/b, ./plain:/c]
+volumes: {{reflink: {{}}, subvolume: {{driver_opts: {{filesystem: btrfs, size: 256m}}}}}}
+"
+        )
+    };
+    up(fixture, &file(1));
+    let count = || {
+        let counts = fixture.exec("writer", &["sh", "-c", "for d in a b c; do wc -l < /$d/log; done"]);
+        Vec::from_iter(counts.lines().map(|line| line.parse::<u64>().expect("a number")))
+    };
+    up(fixture, &file(2));
+    let last = count();
+    fixture.done(&["rollback", "--with-data", "--yes"]);
+    let [a, b, c] = count()[..] else { panic!("three counts") };
+    assert!(c > 0 && a >= b && b >= c && a <= c + 1 && a < last[0], "{a} {b} {c} {last:?}");
+}
+
+fn refusals(fixture: &Fixture) {
+    fixture.nodes.move_to_disks("600M");
+    fixture.nodes.import_quick_to_stop(1);
+    let gantry = fixture.gantry();
+    fixture.write("sqlite", "");
+    up(fixture, &file(1));
+    let refuse = |cause: &str| {
+        let result = fixture.try_up(&format!("x-gantry: {{snapshot: true}}{}", file(2)), &[]);
+        assert!(result.code != 0 && result.err.contains(cause), "{result:?}");
+        assert_eq!((state(fixture).as_str(), snapshots(fixture)), ("1 1 1 1", 0));
+    };
+    gantry.ok("service create --name other --mount source=app_data,target=/data sample:1");
+    refuse("another application also writes to volume app_data");
+    gantry.ok("service rm other");
+    wait::until("it is gone", WAIT_TIMEOUT, || {
+        wait::that(gantry.ok("ps -aq --filter name=other").is_empty(), "it is not")
+    });
+    gantry.ok("run -d --name stray -v app_data:/data sample:1");
+    refuse("container stray is writing to volume app_data");
+    gantry.ok("rm -f stray");
+    fixture.exec("web", &["sh", "-c", "yes | head -c 330000000 > /data/large"]);
+    refuse("does not fit");
+
+    // The failed releases have changed nothing, so the next snapshot still has the data of the first.
+    fixture.exec("web", &["rm", "/data/large"]);
+    up(fixture, &file(2));
+    gantry.ok("run -d --name reader -v app_data:/data:ro sample:1");
+    let failure = fixture.compose(&["rollback", "--with-data", "--yes", "1"]).err;
+    assert!(failure.contains("it is mounted") && failure.contains("has its previous data"), "{failure}");
+    assert!(state(fixture).starts_with("2 12"), "{}", state(fixture));
+    gantry.ok("rm -f reader");
+    fixture.done(&["rollback", "--with-data", "--yes", "1"]);
+    assert_eq!(state(fixture), "1 11 11 11");
+}
+
+fn expiry(fixture: &Fixture) {
+    fixture.nodes.move_to_disks("600M");
+    fixture.nodes.import_quick_to_stop(1);
+    fixture.write("sqlite", "");
+    (1..=6).for_each(|version| up(fixture, &file(version)));
+    assert_eq!(snapshots(fixture), 3);
+    let refused = fixture.compose(&["rollback", "--with-data", "--yes", "1"]).err;
+    assert!(refused.contains("has expired"), "{refused}");
+
+    fixture.compose(&["exec", "-T", "web", "sh", "-c", "cat /dev/zero > /data/large"]);
+    wait::until("the snapshots are deleted", 2 * WAIT_TIMEOUT, || {
+        wait::that(snapshots(fixture) == 0, "they are not")
+    });
+    let events = fixture.gantry().ok("events --since 1 --until 0s --filter event=expire");
+    assert!(events.contains("of application app, because disk space is short"), "{events}");
+}
+
+fn power_cuts(fixture: &Fixture) {
+    let nodes = &fixture.nodes;
+    nodes.move_to_disks("2G");
+    nodes.import_quick_to_stop(1);
+    let file = |version: u32| {
+        format!(
+            "
+services:
+  web: {{image: 'sample:1', restart: always, environment: {{VERSION: '{version}'}}, volumes: [one:/a, two:/b, ./c:/c]}}
+volumes: {{one: {{}}, two: {{}}}}
+"
+        )
+    };
+    let write = |text: &str| {
+        fixture.exec("web", &["sh", "-c", &format!("echo {text} | tee /a/row /b/row /c/row; sync")])
+    };
+    let last = || {
+        let status = nodes.docker(1).get("gantry/applications/app")?;
+        Ok::<_, String>(
+            status["Deployments"].as_array().and_then(|all| all.last()).cloned().unwrap_or_default(),
+        )
+    };
+    let mut random = Random::new(acceptance::random::seed(1));
+    let compose = nodes.path("app/compose.yaml").display().to_string();
+    for (round, stage) in
+        (0..).zip(["snapshot", "copy_data", "stop_services", "swap_data", "swap_data", "services"])
+    {
+        fixture.up(&file(2 * round));
+        write("old");
+        let words = if stage == "snapshot" {
+            fixture.write("compose.yaml", &file(2 * round + 1));
+            vec!["up", "--snapshot"]
+        } else {
+            up(fixture, &file(2 * round + 1));
+            write("new");
+            vec!["rollback", "--with-data", "--yes"]
+        };
+        let generation = last().expect("a deployment")["Generation"].clone();
+        let mut command = fixture.gantry().command(["compose", "-f", &compose].into_iter().chain(words));
+        let mut client = command.stderr(std::process::Stdio::null()).spawn().expect("run gantry");
+        // The stages are too short for `wait::until`.
+        let deadline = std::time::Instant::now() + WAIT_TIMEOUT;
+        while last().is_ok_and(|it| {
+            it["Generation"] == generation || it["Stage"] != stage && it["State"] == "running"
+        }) {
+            assert!(std::time::Instant::now() < deadline, "{stage} has not begun");
+        }
+        // This delay randomizes the point of the cut; it is not synchronization.
+        std::thread::sleep(std::time::Duration::from_millis(random.below(30)));
+        nodes.cut_power(&[1]);
+        drop((client.kill(), client.wait()));
+        nodes.boot(1);
+        let ended = wait::until("the deployment has ended", 2 * WAIT_TIMEOUT, || {
+            last().and_then(|it| wait::that(it["State"] != "running", it.to_string()).map(|()| it))
+        });
+        println!("  cut at {stage}: the deployment has {} at {}", ended["State"], ended["Stage"]);
+        let expected = match (stage, ended["Stage"] == "services") {
+            ("snapshot", is_deployed) => format!("{} old old old", 2 * round + u32::from(is_deployed)),
+            (_, true) => format!("{} old old old", 2 * round),
+            (_, false) => format!("{} new new new", 2 * round + 1),
+        };
+        let found = wait::until("the service runs", WAIT_TIMEOUT, || {
+            let read = fixture.compose(&[
+                "exec",
+                "-T",
+                "web",
+                "sh",
+                "-c",
+                "echo $VERSION $(cat /a/row /b/row /c/row)",
+            ]);
+            wait::that(read.code == 0, read.err).map(|()| read.out)
+        });
+        assert_eq!(found.trim(), expected, "cut at {stage}: {ended}");
+    }
+}

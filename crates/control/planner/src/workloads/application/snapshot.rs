@@ -1,0 +1,224 @@
+//! Decides what a snapshot of an application has, and which one a rollback returns to
+//! (docs/guides/rollback-with-data.md). `deployer::data` has the nodes do the work.
+
+use super::{releases, services};
+use crate::backup::{outermost, records, source_of};
+use crate::change::Change;
+use crate::error::ValidationError;
+use crate::state::State;
+use crate::status::answers;
+use crate::volume;
+use gantry_model::container::Mount;
+use gantry_model::id::NodeId;
+use gantry_model::service::Service;
+use gantry_model::task_volume::{aside_name, is_below, snapshot_name};
+use gantry_resources::application::{Application, DeploymentState, LABEL_DIR, is_part_of};
+use gantry_resources::release::ReleaseState;
+use gantry_resources::snapshot::{DataSnapshot, NodeData};
+use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::VolumeMove;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// For how many successful releases the data is kept.
+const KEPT_RELEASES: usize = 3;
+
+/// Why a snapshot cannot be taken or restored.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error(
+        "service {0} is a replicated database, whose members would disagree about its history. Use its backups \
+         instead"
+    )]
+    Replicated(String),
+    #[error("another application also writes to {0}, and would lose its changes")]
+    Shared(String),
+    #[error("node {0}, which has some of the data, is unavailable")]
+    NodeDown(String),
+    #[error("service {0} is being restored")]
+    Restoring(String),
+    #[error("volume {0} is moving to another node")]
+    Moving(String),
+    #[error("no release has replaced it")]
+    Current,
+    #[error("release {0}, which replaced it, was deployed without a snapshot")]
+    NotTaken(u64),
+    #[error("{0} has moved to another node since the snapshot")]
+    Moved(String),
+    #[error("the snapshot of {0} has expired, was removed, or was deleted for lack of disk space")]
+    Expired(String),
+}
+
+type Nodes = BTreeMap<NodeId, NodeData>;
+
+/// Returns the volumes and host paths that a service writes to, by the name of their record.
+fn written<'s>(state: &'s State, service: &Service) -> BTreeMap<String, &'s Volume> {
+    let (mut all, mounts) = (records(state, service), service.spec.task_template.mounts());
+    all.retain(|name, _| {
+        let source = Volume::host_path(name).map_or_else(|| Volume::name_of(name).to_owned(), |it| it.path);
+        let mut own = mounts.iter().filter(|it| it.source == source || source_of(it) == source).peekable();
+        own.peek().is_none() || own.any(|mount| !mount.read_only)
+    });
+    all
+}
+
+/// Returns the data that a snapshot of an application would have now.
+fn data(state: &State, name: &str) -> Nodes {
+    let mut nodes = Nodes::new();
+    for service in services(state, name) {
+        let dir = service.spec.labels.get(LABEL_DIR).map_or("", String::as_str);
+        for (record, bound) in written(state, service) {
+            let mut node = || nodes.remove(&bound.node_id).unwrap_or_default();
+            let data = match Volume::host_path(&record).map(|it| it.path) {
+                // Rewinding the project directory itself would take the user's working copy away.
+                Some(path) if !is_below(&path, dir) || is_below(dir, &path) => continue,
+                Some(path) => {
+                    let NodeData { volumes, host_paths } = node();
+                    NodeData {
+                        volumes,
+                        host_paths: outermost(host_paths.into_iter().chain([path]).collect()),
+                    }
+                }
+                None => {
+                    let mut data = node();
+                    data.volumes.insert(Volume::name_of(&record).to_owned());
+                    data
+                }
+            };
+            nodes.insert(bound.node_id.clone(), data);
+        }
+    }
+    nodes
+}
+
+fn check(state: &State, name: &str, nodes: &Nodes) -> Result<(), Refusal> {
+    for service in services(state, name) {
+        if service.members.len() > 1 && !written(state, service).is_empty() {
+            return Err(Refusal::Replicated(service.spec.name.clone()));
+        }
+        let is_moving =
+            |name: &String| state.resources().all::<VolumeMove>().any(|it| it.status.is_moving(name));
+        if let Some(name) = written(state, service).into_keys().find(is_moving) {
+            return Err(Refusal::Moving(name));
+        }
+        if crate::plan_status::is_restoring(service) {
+            return Err(Refusal::Restoring(service.spec.name.clone()));
+        }
+    }
+    if let Some(node) = nodes.keys().find(|node| !answers(state, node)) {
+        return Err(Refusal::NodeDown(state.hostname(node).to_string()));
+    }
+    let others = state.services().iter().filter(|service| !is_part_of(&service.spec.labels, name));
+    for (record, bound) in others.flat_map(|service| written(state, service)) {
+        let is_shared = |own: &NodeData| match Volume::host_path(&record).map(|it| it.path) {
+            Some(path) => own.host_paths.iter().any(|it| is_below(it, &path) || is_below(&path, it)),
+            None => own.volumes.contains(Volume::name_of(&record)),
+        };
+        if nodes.get(&bound.node_id).is_some_and(is_shared) {
+            return Err(Refusal::Shared(Volume::describe(&record)));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the snapshot to take of an application, or `None` if it has no data yet.
+///
+/// # Errors
+///
+/// Fails for a replicated database, for data that another application writes to, and if a node is down.
+pub fn plan(state: &State, name: &str) -> Result<Option<DataSnapshot>, ValidationError> {
+    let nodes = data(state, name);
+    check(state, name, &nodes).map_err(|reason| {
+        ValidationError::Precondition(format!("cannot take a snapshot of application {name}: {reason}"))
+    })?;
+    Ok((!nodes.is_empty()).then(|| DataSnapshot { nodes, ..DataSnapshot::default() }))
+}
+
+/// Returns the snapshot that was taken when the release `number` was replaced.
+fn after<'s>(state: &'s State, name: &str, number: u64) -> Result<&'s DataSnapshot, Refusal> {
+    let later = releases(state, name).into_iter().filter(|it| it.spec.number > number);
+    for (expected, release) in (number + 1..).zip(later) {
+        match release.spec.snapshot.as_ref().filter(|_| release.spec.number == expected) {
+            Some(snapshot) if snapshot.taken_at.is_some() => return Ok(snapshot),
+            // That release has changed nothing.
+            Some(_) => {}
+            None => return Err(Refusal::NotTaken(expected)),
+        }
+    }
+    Err(Refusal::Current)
+}
+
+/// Returns the snapshot with the data of the release `number`.
+///
+/// # Errors
+///
+/// Fails if there is none, if a part of it is gone, or like [`plan`].
+pub fn find<'s>(state: &'s State, name: &str, number: u64) -> Result<&'s DataSnapshot, ValidationError> {
+    let usable = after(state, name, number).and_then(|snapshot| {
+        for (node, data) in &snapshot.nodes {
+            for source in data.volumes.iter().chain(data.host_paths.iter().filter(|_| !snapshot.is_set_aside))
+            {
+                let shown =
+                    || if source.starts_with('/') { source.clone() } else { format!("volume {source}") };
+                let mut records = volume::records(state, source).peekable();
+                if records.peek().is_some() && records.all(|it| it.spec.node_id != *node) {
+                    return Err(Refusal::Moved(shown()));
+                }
+                let copy =
+                    if snapshot.is_set_aside { aside_name } else { snapshot_name }(source, &snapshot.id);
+                if state.node(node).is_some_and(|node| volume::reported(node, &copy).is_none()) {
+                    return Err(Refusal::Expired(shown()));
+                }
+            }
+        }
+        check(state, name, &snapshot.nodes).map(|()| snapshot)
+    });
+    usable.map_err(|reason| {
+        ValidationError::Precondition(format!(
+            "cannot return {name} to the data of release {number}: {reason}"
+        ))
+    })
+}
+
+/// Returns the data that an application writes to and that `snapshot` lacks.
+pub fn omitted(state: &State, name: &str, snapshot: &DataSnapshot) -> BTreeSet<String> {
+    let has_path =
+        |path: &str| snapshot.nodes.values().flat_map(|it| &it.host_paths).any(|it| is_below(path, it));
+    let has_volume = |volume: &str| snapshot.nodes.values().any(|it| it.volumes.contains(volume));
+    let mut omitted = BTreeSet::new();
+    for service in services(state, name) {
+        let volumes = written(state, service).into_keys().filter(|it| Volume::host_path(it).is_none());
+        omitted.extend(volumes.filter(|it| !has_volume(Volume::name_of(it))).map(|it| Volume::describe(&it)));
+        let other = |mount: &Mount| match mount.r#type.as_str() {
+            "bind" => Some(source_of(mount)).filter(|path| !has_path(path)),
+            _ if mount.is_node_bound() && !service.spec.mode.is_by_node() => None,
+            _ => Some(format!("volume {}", mount.source)),
+        };
+        let mounts = service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data());
+        omitted.extend(mounts.filter_map(other));
+    }
+    omitted
+}
+
+/// Returns the changes that end the rollbacks with data in a state that was restored from a backup. They have
+/// long finished, and undoing one now would set the current data aside.
+pub fn reset(state: &State) -> Vec<Change> {
+    let end = |application: crate::resource::Typed<'_, Application>| {
+        let mut status = application.status.clone();
+        let last = status
+            .deployments
+            .last_mut()
+            .filter(|it| it.state == DeploymentState::Running && it.stage.replaces_data())?;
+        (last.state, last.error) = (DeploymentState::Cancelled, "the cluster state was restored".to_owned());
+        Some(Change::force(application.raw.with_status(&status).into()))
+    };
+    state.resources().all::<Application>().filter_map(end).collect()
+}
+
+/// Returns the IDs of the snapshots that outlast the next one. Failed attempts never displace the data of the
+/// last release that worked.
+pub(super) fn kept(state: &State, name: &str) -> Vec<String> {
+    let succeeded =
+        releases(state, name).into_iter().rev().filter(|it| it.status.state == ReleaseState::Succeeded);
+    let snapshots = succeeded.take(KEPT_RELEASES).filter_map(|it| after(state, name, it.spec.number).ok());
+    snapshots.map(|snapshot| snapshot.id.clone()).collect()
+}

@@ -1,0 +1,33 @@
+//! Snapshots of an application's data, which `gantry rollback --with-data` returns to.
+
+use gantry_model::id::NodeId;
+use gantry_model::time::Time;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An application's data as it was before a release was deployed. The nodes keep the copies, and delete them
+/// without telling the managers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DataSnapshot {
+    /// The ID in the names of the copies.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// When it was complete. If it is unset and the deployment has ended, nothing was deployed.
+    pub taken_at: Option<Time>,
+    /// Whether it is the data that a rollback has set aside, which never expires.
+    pub is_set_aside: bool,
+    /// The data on each node.
+    pub nodes: BTreeMap<NodeId, NodeData>,
+}
+
+/// The part of an application's data that is on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NodeData {
+    /// The names of the volumes.
+    pub volumes: BTreeSet<String>,
+    /// The sources of the bind mounts. None is inside another.
+    pub host_paths: Vec<String>,
+}
