@@ -12,6 +12,7 @@ use acceptance::wait;
 pub const CASES: &[Case<Fixture>] = &[
     case("a lost server is recovered with its data, images and files", server),
     full("a recovery resumes after power cuts", power_cuts),
+    full("data that was added after the backup keeps its application stopped", added_data),
     full("a recovery names bad input, and changes nothing", bad_input),
 ];
 
@@ -117,6 +118,34 @@ fn server(old: &Fixture) {
         matches!(Vec::from_iter(origins.lines())[..], [a, b] if !b.starts_with(a) && b.ends_with('*')),
         "{origins}"
     );
+}
+
+fn added_data(old: &Fixture) {
+    let (destination, gantry) = (Destination::new(old), old.gantry());
+    let file = |mounts: &str| {
+        format!(
+            "{{x-gantry: {{backup: true}}, volumes: {{data: {{}}, new: {{}}}}, services: {{
+              db: {{image: 'sample:1', volumes: [data:/data, {mounts}]}},
+              wiki: {{image: 'sample:1', volumes: [./pages:/pages]}}}}}}"
+        )
+    };
+    old.up(&file(""));
+    ["db", "wiki"]
+        .iter()
+        .for_each(|key| drop(old.exec(key, &["sh", "-c", "echo saved | tee /data/row /pages/row; true"])));
+    gantry.ok("backup create app_db");
+    old.write("conf/file", "");
+    old.up(&file("new:/new, ./log:/log, './conf:/conf:ro'"));
+    gantry.ok("backup create app_wiki");
+    await_state_backup(old);
+    lose_project(old);
+
+    let new = Nodes::up(1);
+    let output = new.cli(1).ok(&format!("backup recover --force {}", destination.arguments()));
+    assert!(output.contains("stays stopped: volume app_new has no backup"), "{output}");
+    assert_eq!(new.cli(1).ok("ps -q"), "");
+    new.cli(1).ok("compose --project-name app start");
+    assert_eq!([read(&new, "app_db", "/data/row"), read(&new, "app_wiki", "/pages/row")], ["saved"; 2]);
 }
 
 fn power_cuts(old: &Fixture) {

@@ -10,6 +10,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("a rollback returns the code and the data, and can be undone", rollback),
     full("a snapshot shows one moment with every way of copying", one_moment),
     full("a snapshot that cannot be taken deploys nothing", refusals),
+    full("a rollback whose version fails says how to get the newer data back", failed_version),
     full("snapshots expire by count and for lack of space", expiry),
     full("a power cut during a rollback leaves the old data or the new", power_cuts),
 ];
@@ -138,6 +139,26 @@ fn refusals(fixture: &Fixture) {
     gantry.ok("rm -f reader");
     fixture.done(&["rollback", "--with-data", "--yes", "1"]);
     assert_eq!(state(fixture), "1 11 11 11");
+}
+
+fn failed_version(fixture: &Fixture) {
+    fixture.write("sqlite", "");
+    up(fixture, &file(1).replace("echo 1 |", "test ! -s /sqlite || exit 1; echo 1 |"));
+    up(fixture, &file(2));
+    // Neither a stop nor a drained node changes which release is meant.
+    fixture.done(&["stop"]);
+    fixture.gantry().ok("node update --availability drain node1");
+    let refused = fixture.compose(&["rollback", "--with-data", "--yes"]).err;
+    assert!(refused.contains("release 1: node node1, which has the data, takes no new tasks"), "{refused}");
+    fixture.gantry().ok("node update --availability active node1");
+
+    for arguments in [&["rollback", "--with-data", "--yes"][..], &["rollback"], &["up"]] {
+        let failed = fixture.compose(arguments);
+        assert!(failed.code != 0 && failed.err.contains("run `gantry rollback --with-data 2`"), "{failed:?}");
+    }
+    fixture.done(&["rollback", "--with-data", "--yes", "2"]);
+    assert_eq!(state(fixture), "2 122 122 122");
+    fixture.up(&file(3));
 }
 
 fn expiry(fixture: &Fixture) {

@@ -109,6 +109,9 @@ pub struct BackupView {
     pub repository: String,
     /// Whether the backup has everything that a restore of the service needs now.
     pub complete: bool,
+    /// Where the volumes and bind mounts of this part were mounted.
+    #[serde(default)]
+    pub mount_points: Vec<String>,
 }
 
 /// Identifies a backup in any destination.

@@ -354,12 +354,11 @@ impl<'a> Deployments<'a> {
                 new.join(", ")
             ));
         }
+        // The errors of the steps that work on data have remedies of their own.
+        let has_remedy = ended.has_swapped || ended.stage == Stage::Snapshot || ended.stage.replaces_data();
+        let remedy = ". Updates in progress will continue. To revert those updates, run `gantry rollback`";
         lines.extend((!ended.error.is_empty()).then(|| {
-            format!(
-                "failed to deploy {}: {}. Updates in progress will continue. To revert those updates, run \
-                 `gantry rollback`",
-                self.name, ended.error
-            )
+            format!("failed to deploy {}: {}{}", self.name, ended.error, if has_remedy { "" } else { remedy })
         }));
         Error::Stream(lines.join("\n"))
     }

@@ -6,6 +6,7 @@ mod verify;
 
 use crate::find;
 use crate::hooks::OUTPUT_TAIL_BYTES;
+use crate::restic::VOLUME_TAG;
 use crate::restic::{INCOMPLETE, Restic, ResticError, Snapshot, backup_tag};
 use futures_util::StreamExt;
 use gantry_cluster::executor::{Adopted, TaskContext, TaskController, TaskError, TaskExit, async_trait};
@@ -41,9 +42,6 @@ exec /bin/sh -c "$1""#;
 /// less.
 const RESERVED_BYTES: u64 = 1 << 30;
 const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Prefix of the tags `volume=NAME:MOUNT_POINT`. A restore goes by mount point, because the name of an
-/// anonymous volume differs in a new cluster.
-const VOLUME_TAG: &str = "volume=";
 
 /// A failed step.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +64,7 @@ enum StepError {
     Contains { path: String, inner: String },
     #[error("no backup {id} of {subject} exists in {url}. See `gantry backup ls`")]
     NoBackup { id: String, subject: String, url: String },
-    #[error("the backup has no data for {0}")]
+    #[error("the backup has no data for {0}. Choose another backup, or remove that mount for the restore")]
     NoVolumeInBackup(String),
     #[error("the command exited with code {code}{}{output}", if output.is_empty() { "" } else { ": " })]
     Exit { code: i32, output: String },
@@ -191,7 +189,12 @@ impl OperationController {
                 let (mut mounts, id) = (self.bind_mounts()?, self.context.task.id.as_str());
                 mounts.retain(|mount| HostPath::resolve(&mount.source).is_ok_and(|path| path.is_vacant()));
                 if !mounts.is_empty() {
-                    self.download(backup, FILES.to_owned(), &mounts, id).await?;
+                    let is_held = self.is_held()?;
+                    let added = match self.download(backup, FILES.to_owned(), &mounts, id, is_held).await {
+                        Err(StepError::NoBackup { .. }) if is_held => mounts.clone(),
+                        added => added?,
+                    };
+                    mounts.retain(|mount| added.iter().all(|it| it.destination != mount.destination));
                 }
                 for_each_path(&mounts, "restore", id, |path, id| {
                     path.swap(id).and_then(|()| path.discard(id))
@@ -212,7 +215,12 @@ impl OperationController {
             OperationKind::Check(part, parts) => Ok(self.restic()?.check_data(*part, *parts).await?),
             OperationKind::Download(backup, restore) => {
                 let replica = replica_source(self.context.task.slot);
-                self.download(backup, replica, &self.data().await?, restore).await
+                for added in
+                    self.download(backup, replica, &self.data().await?, restore, self.is_held()?).await?
+                {
+                    self.stage_current(&added, restore).await?;
+                }
+                Ok(())
             }
             OperationKind::Swap(restore) => {
                 let data = self.data().await?;
@@ -495,26 +503,40 @@ impl OperationController {
         found.ok_or_else(|| StepError::NoBackup { id: id.clone(), subject, url: restic.0.url() })
     }
 
-    /// Stages the data that the part `source` of a backup has for the mount points of `mounts`.
+    /// Returns whether the replica's container is kept from running, as in a recovery.
+    fn is_held(&self) -> Result<bool> {
+        Ok(!self.container()?.state.alive())
+    }
+
+    /// Stages the data that the part `source` of a backup has for the mount points of `mounts`. Returns the
+    /// mounts that were added after the backup, which are an error without `allows_added`.
     async fn download(
         &self,
         backup: &BackupRef,
         source: String,
         mounts: &[MountPoint],
         restore: &str,
-    ) -> Result<()> {
+        allows_added: bool,
+    ) -> Result<Vec<MountPoint>> {
         let restic = self.restic()?;
         if mounts.is_empty() {
             return Err(StepError::NoVolumes);
         }
         let snapshot = self.snapshot(backup, source).await?;
-        for mount in mounts {
-            let mut names = snapshot.tags.iter().filter_map(|tag| {
-                let name = tag.strip_prefix(VOLUME_TAG)?.split_once(':')?.0;
-                // The name becomes a path, and a pattern for restic.
-                (*tag == volume_tag(name, mount) && check_volume_name(name).is_ok()).then_some(name)
-            });
-            let name = names.next().ok_or_else(|| StepError::NoVolumeInBackup(mount.destination.clone()))?;
+        let name_of = |mount: &MountPoint| {
+            // The name becomes a path, and a pattern for restic.
+            let is_its = |name: &&str| {
+                snapshot.tags.contains(&volume_tag(name, mount)) && check_volume_name(name).is_ok()
+            };
+            snapshot.volumes().map(|(name, _)| name).find(is_its)
+        };
+        let added = Vec::from_iter(mounts.iter().filter(|mount| name_of(mount).is_none()).cloned());
+        // Otherwise a mount point has changed, or the backup is of something else.
+        let is_used = snapshot.hostname == FILES || mounts.len() - added.len() == snapshot.volumes().count();
+        if let Some(mount) = added.first().filter(|_| !(allows_added && is_used)) {
+            return Err(StepError::NoVolumeInBackup(mount.destination.clone()));
+        }
+        for (mount, name) in mounts.iter().filter_map(|mount| Some((mount, name_of(mount)?))) {
             if is_bind(mount) {
                 let fill = async |dir: &Path| Ok(restic.restore(&snapshot, name, dir).await?);
                 stage_path(&mount.source, restore, name, fill).await?;
@@ -526,7 +548,7 @@ impl OperationController {
                 new.stage(restore).await?;
             }
         }
-        Ok(())
+        Ok(added)
     }
 
     async fn download_dump(&self, backup: &BackupRef) -> Result<File> {

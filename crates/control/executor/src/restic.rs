@@ -29,6 +29,9 @@ const INHERITED: [&str; 10] = [
 ];
 const BACKUP_TAG: &str = "backup=";
 const CLUSTER_TAG: &str = "cluster=";
+/// Prefix of the tags `volume=NAME:MOUNT_POINT`. A restore goes by mount point, because the name of an
+/// anonymous volume differs in a new cluster.
+pub(crate) const VOLUME_TAG: &str = "volume=";
 const ORIGIN_TAG: &str = "origin=";
 /// The exit code of `restic backup` if it has saved a snapshot without some files.
 pub(crate) const INCOMPLETE: i32 = 3;
@@ -80,6 +83,11 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
+    /// Returns the name and the escaped mount point of each of its volumes and bind mounts.
+    pub(crate) fn volumes(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.tags.iter().filter_map(|tag| tag.strip_prefix(VOLUME_TAG)?.split_once(':'))
+    }
+
     /// Returns the ID of the backup that the snapshot belongs to. A preload belongs to none.
     pub fn backup(&self) -> Option<&str> {
         self.tag(BACKUP_TAG)
@@ -220,6 +228,7 @@ impl Restic {
                 snapshot: snapshot.id.clone(),
                 repository: self.0.url(),
                 complete: false,
+                mount_points: snapshot.volumes().map(|(_, path)| path.replace("%2C", ",")).collect(),
             })
         };
         Ok(self.snapshots().await?.iter().filter_map(view).collect())

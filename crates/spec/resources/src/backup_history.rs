@@ -1,7 +1,7 @@
 //! What the managers know about the backups in a service's repository.
 
 use crate::{FieldError, Metadata, Resource, from_value};
-use gantry_model::backup::Retention;
+use gantry_model::backup::{BackupRef, Retention};
 use gantry_model::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,8 @@ pub struct BackupHistory {
     pub state: OriginState,
     /// The IDs of the volumes that have the data.
     pub volumes: BTreeSet<String>,
+    /// The backup of another origin from which a recovery has restored the data.
+    pub parent: Option<BackupRef>,
     /// The backups, oldest first.
     pub backups: Vec<BackupRecord>,
     /// The number of checks that the repository has passed.

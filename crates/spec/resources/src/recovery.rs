@@ -79,6 +79,8 @@ pub struct RecoveredService {
     pub backed_up_at: Option<Time>,
     /// The size of that backup in bytes, or 0 if it is unknown.
     pub bytes: u64,
+    /// Its data that was added after that backup, named as in `Missing`.
+    pub added: Vec<String>,
     /// Its data that is in no backup, as `volume NAME` or `host path PATH`.
     pub missing: Vec<String>,
     /// How far it has come.
@@ -183,6 +185,8 @@ pub struct RecoverRequest {
 pub struct RecoveryUpdate {
     /// The name or ID of the node that replaces each old node, by the hostname or ID of the old node.
     pub nodes: BTreeMap<String, String>,
+    /// The IDs of the backups to restore, by the names of services that do not have their data yet.
+    pub backups: BTreeMap<String, String>,
     /// Whether to try again what has failed.
     pub retry: bool,
     /// Whether the old cluster is gone. This ends the recovery, and services that still wait stay stopped.

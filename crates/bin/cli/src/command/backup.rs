@@ -200,7 +200,11 @@ impl Backup {
                     chosen = request(Some(chosen.id), Some(chosen.origin), false).await?;
                 }
                 table::line(&format!("Restoring {}", describe(&chosen)));
-                plan::follow(&service, "restore", detach, context).await
+                plan::follow(&service, "restore", detach, context).await?;
+                if !detach {
+                    table::line("Data that was set aside is in volumes and paths named *.replaced-TIME");
+                }
+                Ok(())
             }
         }
     }

@@ -187,18 +187,41 @@ impl OperationController {
                 // Otherwise the copy may lack files that were deleted meanwhile.
                 Ok(volume.iter().try_for_each(|volume| store.get(&volume.name).map(drop))?)
             };
-            if is_bind(mount) {
-                let fill = async |dir: &Path| {
-                    std::fs::create_dir(dir.join("copy")).map_err(path_error("restore", source))?;
-                    fill(&dir.join("copy/data")).await
-                };
-                stage_path(source, restore, "copy", fill).await?;
-            } else {
-                let new = store.begin_replacement(source, Path::new("_data")).await?;
-                while_space_remains(&store.temp_file()?, fill(new.data())).await?;
-                new.stage(restore).await?;
-            }
+            self.stage_with(mount, restore, fill).await?;
         }
         Ok(())
+    }
+
+    /// Stages a copy of the data that `mount` has now, so that a swap changes nothing.
+    pub(super) async fn stage_current(&self, mount: &MountPoint, restore: &str) -> Result<()> {
+        let from = if is_bind(mount) {
+            // Only the start of a container creates it.
+            drop(std::fs::create_dir_all(&mount.source));
+            PathBuf::from(&mount.source)
+        } else {
+            self.engine.volumes.get(&mount.name)?.mountpoint
+        };
+        let from = std::fs::canonicalize(from).map_err(path_error("read", source_of(mount)))?;
+        self.stage_with(mount, restore, async |to: &Path| copy(&from, to).await).await
+    }
+
+    /// Stages what `fill` copies to a path.
+    async fn stage_with(
+        &self,
+        mount: &MountPoint,
+        restore: &str,
+        fill: impl AsyncFnOnce(&Path) -> Result<()>,
+    ) -> Result<()> {
+        let (source, store) = (source_of(mount), &self.engine.volumes);
+        if is_bind(mount) {
+            let fill = async |dir: &Path| {
+                std::fs::create_dir(dir.join("copy")).map_err(path_error("restore", source))?;
+                fill(&dir.join("copy/data")).await
+            };
+            return stage_path(source, restore, "copy", fill).await;
+        }
+        let new = store.begin_replacement(source, Path::new("_data")).await?;
+        while_space_remains(&store.temp_file()?, fill(new.data())).await?;
+        Ok(new.stage(restore).await?)
     }
 }

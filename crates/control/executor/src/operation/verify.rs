@@ -43,7 +43,8 @@ impl OperationController {
                 };
                 let volumes = Vec::from_iter(copy.mounts.iter().filter_map(with_copy));
                 if !volumes.is_empty() {
-                    self.download(backup, replica_source(self.context.task.slot), &volumes, id).await?;
+                    self.download(backup, replica_source(self.context.task.slot), &volumes, id, false)
+                        .await?;
                 }
                 for volume in volumes {
                     self.engine.volumes.swap(&volume.name, id, false).await?;

@@ -273,8 +273,12 @@ pub(crate) fn obstacle(state: &State, service: &Service) -> Option<String> {
     Some(format!("backups are paused, because {reason}. {}", pause_remedy(state, service)))
 }
 
-/// Returns the change that confirms a service's current data.
-pub(crate) fn confirm(state: &State, service: &Service) -> Result<Change, ValidationError> {
+/// Returns the change that confirms a service's current data, which a recovery has restored from `parent`.
+pub(crate) fn confirm(
+    state: &State,
+    service: &Service,
+    parent: Option<BackupRef>,
+) -> Result<Change, ValidationError> {
     if state.is_recovering() {
         return Err(ValidationError::Precondition(format!("the cluster was recovered. {RECOVERY_REMEDY}")));
     }
@@ -294,6 +298,7 @@ pub(crate) fn confirm(state: &State, service: &Service) -> Result<Change, Valida
         history = BackupHistory {
             state: OriginState::Active,
             volumes: volumes(state, service),
+            parent,
             ..Default::default()
         };
     }
@@ -461,7 +466,7 @@ pub fn coverage(state: &State, service: &Service) -> Option<BackupCoverage> {
         backed_up_at: latest.map(|backup| backup.time),
         bytes: latest.map_or(0, |backup| backup.bytes),
         checked_at: service.plan(CHECK).and_then(|plan| plan.succeeded_at),
-        verified_at: service.plan(VERIFY).and_then(|plan| plan.succeeded_at),
+        verified_at: latest.and(service.plan(VERIFY)).and_then(|plan| plan.succeeded_at),
         omitted: data.into_iter().filter(is_omitted).map(|mount| mount.source.clone()).collect(),
     })
 }

@@ -8,7 +8,7 @@ mod progress;
 
 pub use progress::plan;
 
-use crate::backup::{self, host_paths, missing, records, settings};
+use crate::backup::{self, host_paths, missing, records, settings, source_of};
 use crate::change::Change;
 use crate::edit::service_switched;
 use crate::error::ValidationError;
@@ -16,6 +16,7 @@ use crate::object::{Object, ObjectRef};
 use crate::state::State;
 use crate::{find, revocation};
 use gantry_model::backup::{BackupRef, BackupView};
+use gantry_model::container::{Mount, clean_path};
 use gantry_model::id::{NodeId, ResourceId};
 use gantry_model::job::is_job;
 use gantry_model::service::{LABEL_STACK, Service};
@@ -30,8 +31,11 @@ use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 type Result<T> = std::result::Result<T, ValidationError>;
+/// The contents of the repositories of services with backups, by service name.
+pub type Repositories = BTreeMap<String, Vec<BackupView>>;
 
 /// Returns the progress of the recovery, if there is one.
 pub fn status(state: &State) -> Option<&RecoveryStatus> {
@@ -54,9 +58,13 @@ fn choose(
 ) -> Result<Option<BackupView>> {
     let (name, history) = (&service.spec.name, backup::history(state, service));
     backup::mark(state, service, history, &mut backups);
-    let latest = backups.iter().rfind(|it| it.is_current && it.complete).map(|it| it.id.clone());
+    // A recovered service has no backup of its new origin at first.
+    let parent = history.filter(|it| it.latest().is_none() && id.is_none()).and_then(|it| it.parent.as_ref());
+    let is_own = |it: &BackupView| it.is_current || parent.is_some();
+    let latest = backups.iter().filter(|it| is_own(it) && it.complete).map(|it| it.id.clone()).max();
     let flag = |id: &str| format!("To restore it, use --backup {name}={id}");
-    match backup::choose(backups, history, id.map(String::as_str), None) {
+    let (wanted, origin) = (id.or(parent.map(|it| &it.id)), parent.map(|it| it.origin.as_str()));
+    match backup::choose(backups, history, wanted.map(String::as_str), origin) {
         Ok(chosen) => {
             let later = latest.filter(|latest| id.is_none() && *latest > chosen.id);
             warnings.extend(later.map(|later| {
@@ -68,6 +76,8 @@ fn choose(
             Err(ValidationError::Precondition(format!("service {name}: {reason}")))
         }
         Err(reason) => {
+            // What follows the first sentence is a remedy for `gantry backup restore`.
+            let reason = reason.to_string().split(". ").next().unwrap_or_default().to_owned();
             warnings.push(format!(
                 "service {name} gets no backup: {reason}. To choose one, use --backup {name}=ID"
             ));
@@ -76,40 +86,82 @@ fn choose(
     }
 }
 
-/// Plans the recovery of the cluster whose state was backed up as `state`. `backups` has the contents of the
-/// repository of each service with backups, and `chosen` the IDs that a user has asked for, by service name.
+/// Returns the data that a service's backups have now, and that a backup of the mount points `saved` lacks.
+fn added(state: &State, service: &Service, saved: &BTreeSet<PathBuf>) -> Vec<String> {
+    let (paths, mounts) = (host_paths(state, service), service.spec.task_template.mounts());
+    let has_volumes = backup::has_replica_parts(state, service);
+    let is_saved =
+        |source: &str| mounts.iter().any(|it| it.source == source && saved.contains(&clean_path(&it.target)));
+    let describe = |mount: &Mount| match mount.r#type.as_str() {
+        "bind" => Some(source_of(mount))
+            .filter(|path| paths.data.contains(path) || paths.files.contains(path))
+            .map(|path| format!("host path {path}")),
+        _ => (has_volumes && mount.is_node_bound() && !mount.read_only)
+            .then(|| format!("volume {}", mount.source)),
+    };
+    mounts.iter().filter(|mount| !is_saved(&mount.source)).filter_map(describe).collect()
+}
+
+/// Gives each service in `backups` one of its backups, and finds the data that is then missing.
+fn assign(
+    state: &State,
+    status: &mut RecoveryStatus,
+    backups: Repositories,
+    chosen: &BTreeMap<String, String>,
+) -> Result<()> {
+    if let Some(name) = chosen.keys().find(|name| !backups.contains_key(*name)) {
+        return Err(ValidationError::Precondition(format!("the cluster had no service {name} with backups")));
+    }
+    for (name, all) in backups {
+        let Some((service, item)) = state.service_named(&name).zip(status.services.get_mut(&name)) else {
+            continue;
+        };
+        let Some(found) = choose(state, service, all.clone(), chosen.get(&name), &mut status.warnings)?
+        else {
+            continue;
+        };
+        let recorded = backup::history(state, service).into_iter().flat_map(|history| &history.backups);
+        item.bytes = recorded.filter(|it| it.id == found.id).map(|it| it.bytes).max().unwrap_or_default();
+        item.backed_up_at = Some(found.time);
+        let parts = all.iter().filter(|it| (&it.origin, &it.id) == (&found.origin, &found.id));
+        item.added = added(
+            state,
+            service,
+            &parts.flat_map(|it| it.mount_points.iter().map(|it| clean_path(it))).collect(),
+        );
+        let (destination, repository) = (backup_config::NAME.to_owned(), repository_path(&service.spec));
+        item.backup = Some(BackupRef { destination, repository, origin: found.origin, id: found.id });
+    }
+    for service in state.services().iter() {
+        let has_backup =
+            |it: &&Service| status.services.get(&it.spec.name).is_some_and(|it| it.backup.is_some());
+        let missing =
+            missing(state, service, &Vec::from_iter(backup::siblings(state, service).filter(has_backup)));
+        status
+            .services
+            .entry(service.spec.name.clone())
+            .and_modify(|item| item.missing = [missing, item.added.clone()].concat());
+    }
+    Ok(())
+}
+
+/// Plans the recovery of the cluster whose state was backed up as `state`. `chosen` has the IDs of the backups
+/// that a user has asked for, by service name.
 ///
 /// # Errors
 ///
 /// Fails if a chosen backup does not exist or is incomplete.
 pub fn prepare(
     state: &State,
-    mut backups: BTreeMap<String, Vec<BackupView>>,
+    backups: Repositories,
     chosen: &BTreeMap<String, String>,
 ) -> Result<RecoveryStatus> {
-    if let Some(name) = chosen.keys().find(|name| !backups.contains_key(*name)) {
-        return Err(ValidationError::Precondition(format!("the cluster had no service {name} with backups")));
-    }
-    let mut status = RecoveryStatus::default();
-    let services = state.services().sorted();
-    for service in &services {
+    let (mut status, mut with_data) = (RecoveryStatus::default(), BTreeSet::new());
+    for service in state.services().sorted() {
         let (name, spec) = (&service.spec.name, &service.spec);
-        let found = backups
-            .remove(name)
-            .map(|all| choose(state, service, all, chosen.get(name), &mut status.warnings));
-        let found = found.transpose()?.flatten();
-        let recorded = backup::history(state, service).into_iter().flat_map(|history| &history.backups);
-        let bytes =
-            recorded.filter(|it| found.as_ref().is_some_and(|found| found.id == it.id)).map(|it| it.bytes);
         let item = RecoveredService {
             application: spec.labels.get(LABEL_STACK).unwrap_or(name).clone(),
             was_running: !spec.is_stopped(),
-            bytes: bytes.max().unwrap_or_default(),
-            backed_up_at: found.as_ref().map(|it| it.time),
-            backup: found.map(|BackupView { origin, id, .. }| {
-                let (destination, repository) = (backup_config::NAME.to_owned(), repository_path(spec));
-                BackupRef { destination, repository, origin, id }
-            }),
             ..RecoveredService::default()
         };
         status.services.insert(name.clone(), item);
@@ -119,16 +171,10 @@ pub fn prepare(
         status
             .warnings
             .extend(naming.map(|it| format!("service {name} runs only on a node that meets {it}")));
-    }
-    let mut with_data = BTreeSet::new();
-    for service in &services {
-        let has_backup = |it: &&Service| status.services[&it.spec.name].backup.is_some();
-        let missing =
-            missing(state, service, &Vec::from_iter(backup::siblings(state, service).filter(has_backup)));
-        status.services.entry(service.spec.name.clone()).or_default().missing = missing;
         with_data.extend(records(state, service).into_values().map(|record| &record.node_id));
         with_data.extend(service.members.iter().map(|member| &member.node_id));
     }
+    assign(state, &mut status, backups, chosen)?;
     let nodes = state.nodes().iter().filter(|it| with_data.contains(&it.id) || !it.spec.labels.is_empty());
     status.nodes.extend(nodes.map(|node| {
         let (hostname, labels) = (node.description.hostname.clone(), node.spec.labels.clone());
@@ -198,14 +244,38 @@ pub fn begin(
     changes
 }
 
-/// Applies a user's request to the status of the recovery.
+/// Applies a user's request to the status of the recovery. `backups` is needed only if it chooses any.
 ///
 /// # Errors
 ///
-/// Fails if a node is unknown or already has another replacement, or if a service is being restored when the
-/// recovery is confirmed.
-pub fn update(state: &State, status: &mut RecoveryStatus, request: &RecoveryUpdate) -> Result<()> {
+/// Fails if a node is unknown or already has another replacement, if it is too late to choose a backup, or if
+/// a service is being restored when the recovery is confirmed.
+pub fn update(
+    state: &State,
+    status: &mut RecoveryStatus,
+    request: &RecoveryUpdate,
+    mut backups: Repositories,
+) -> Result<()> {
     let refuse = |reason: String| Err(ValidationError::Precondition(reason));
+    // The command that has begun the recovery may be repeated.
+    let mut chosen = request.backups.clone();
+    let current = |name: &String| status.services.get(name)?.backup.as_ref().map(|it| &it.id);
+    chosen.retain(|name, id| current(name) != Some(id));
+    for (name, item) in chosen.keys().filter_map(|name| status.services.get_key_value(name)) {
+        let runs = state.service_named(name).is_some_and(|service| !service.spec.is_stopped());
+        if item.is_restored || item.phase.is_restoring() || runs && item.phase != RecoveryPhase::Failed {
+            return refuse(format!("service {name} already has its data. Use `gantry backup restore`"));
+        }
+    }
+    if !chosen.is_empty() {
+        backups.retain(|name, _| chosen.contains_key(name));
+        assign(state, status, backups, &chosen)?;
+        let application =
+            |name| status.services.get(name).map(|it: &RecoveredService| it.application.clone());
+        let applications = BTreeSet::from_iter(chosen.keys().filter_map(application));
+        let own = status.services.values_mut().filter(|item| applications.contains(&item.application));
+        own.filter(|it| it.phase == RecoveryPhase::Stopped).for_each(|it| it.phase = RecoveryPhase::Waiting);
+    }
     for (old, new) in &request.nodes {
         let new = find::node(state, new)?;
         let known = Vec::from_iter(status.nodes.values().map(|node| node.hostname.as_str())).join(", ");

@@ -84,17 +84,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             print_services(&status);
             return Ok(());
         }
-        Some(_) if !arguments.backup.is_empty() => {
-            return Err(Error::invalid(
-                "the recovery has begun with other backups. Use `gantry backup restore`",
-            ));
-        }
         Some(_) => table::line("Continuing the recovery"),
         None if begin(&arguments, context).await? => {}
         None => return Ok(()),
     }
-    let nodes = arguments.node.into_iter().collect();
-    update(RecoveryUpdate { nodes, retry: true, confirm: false }, context).await?;
+    let (nodes, backups) = (arguments.node.into_iter().collect(), arguments.backup.into_iter().collect());
+    update(RecoveryUpdate { nodes, backups, retry: true, confirm: false }, context).await?;
     if prompt::is_interactive() && !arguments.force {
         ask_for_nodes(context).await?;
     }
@@ -222,9 +217,11 @@ async fn follow(context: &Context) -> Result<RecoveryStatus> {
         answered = Instant::now();
         let (mut done, mut total) = (0, 0);
         for (name, service) in &status.services {
-            let line = format!("{name}: {}: {}", service.phase.as_str(), service.message)
-                .trim_end_matches([':', ' '])
-                .to_owned();
+            let line = match (service.phase.as_str(), service.message.as_str()) {
+                (phase, "") => format!("{name}: {phase}"),
+                (phase, message) if message.starts_with(phase) => format!("{name}: {message}"),
+                (phase, message) => format!("{name}: {phase}: {message}"),
+            };
             if shown.insert(name.clone(), line.clone()).as_ref() != Some(&line) && !service.phase.is_final() {
                 if bar.is_hidden() { table::line(&line) } else { bar.set_message(line) }
             }

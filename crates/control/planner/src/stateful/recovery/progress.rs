@@ -46,8 +46,9 @@ pub fn plan(state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
         let mut changes = vec![Change::delete(ObjectRef::Resource(stored.raw.key()))];
         let after = state.preview(now, &changes).unwrap_or_default();
         let restored = stored.status.services.iter().filter(|(_, item)| item.is_restored);
-        let restored = restored.filter_map(|(name, _)| state.service_named(name));
-        changes.extend(restored.filter_map(|service| backup::confirm(&after, service).ok()));
+        changes.extend(restored.filter_map(|(name, item)| {
+            backup::confirm(&after, state.service_named(name)?, item.backup.clone()).ok()
+        }));
         return Plan { changes, wake_at: None };
     }
     let mut pass = Pass { state, status: stored.status.clone(), plan: Plan::default(), now, ids };

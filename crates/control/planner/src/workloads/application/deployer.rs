@@ -4,7 +4,7 @@ mod data;
 
 use super::rollout::Rollout;
 use super::service_state::ServiceState;
-use super::{faults, is_up_to_date, ports, references, releases};
+use super::{faults, is_up_to_date, ports, references, releases, snapshot};
 use crate::change::Change;
 use crate::draft::Plan;
 use crate::edit;
@@ -444,6 +444,14 @@ impl Step<'_> {
     fn write_status(mut self, advanced: Result<(), Failure>) {
         if let Err(refusal) = advanced {
             (self.status.state, self.status.failures) = (DeploymentState::Failed, vec![refusal]);
+        }
+        if self.status.state == DeploymentState::Failed
+            && self.status.has_swapped
+            && !self.status.stage.replaces_data()
+        {
+            let undo = snapshot::unfinished_rollback(&self.state, &self.application.metadata.name);
+            let error = Some(std::mem::take(&mut self.status.error)).filter(|error| !error.is_empty());
+            self.status.error = Vec::from_iter(error.into_iter().chain(undo)).join("; ");
         }
         if self.application.status.running() == Some(&self.status) {
             return;

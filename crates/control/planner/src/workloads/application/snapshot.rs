@@ -10,6 +10,7 @@ use crate::status::answers;
 use crate::volume;
 use gantry_model::container::Mount;
 use gantry_model::id::NodeId;
+use gantry_model::node::Availability;
 use gantry_model::service::Service;
 use gantry_model::task_volume::{aside_name, is_below, snapshot_name};
 use gantry_resources::application::{Application, DeploymentState, LABEL_DIR, is_part_of};
@@ -42,6 +43,10 @@ enum Refusal {
     Current,
     #[error("release {0}, which replaced it, was deployed without a snapshot")]
     NotTaken(u64),
+    #[error("the node that had the snapshot has left the cluster")]
+    NodeLeft,
+    #[error("node {0}, which has the data, takes no new tasks. Make it active first")]
+    NodeInactive(String),
     #[error("{0} has moved to another node since the snapshot")]
     Moved(String),
     #[error("the snapshot of {0} has expired, was removed, or was deleted for lack of disk space")]
@@ -147,6 +152,35 @@ fn after<'s>(state: &'s State, name: &str, number: u64) -> Result<&'s DataSnapsh
     Err(Refusal::Current)
 }
 
+/// Returns the latest successful release that another one has replaced.
+pub fn previous(state: &State, name: &str) -> Option<u64> {
+    let succeeded = releases(state, name).into_iter().filter(|it| it.status.state == ReleaseState::Succeeded);
+    succeeded
+        .map(|it| it.spec.number)
+        .rfind(|number| !matches!(after(state, name, *number), Err(Refusal::Current)))
+}
+
+/// If a rollback has replaced the data and no release has succeeded since, says how to undo it.
+pub fn unfinished_rollback(state: &State, name: &str) -> Option<String> {
+    let (all, mut undo, mut before) = (releases(state, name), None, None);
+    for release in all {
+        match &release.spec.snapshot {
+            _ if release.status.state == ReleaseState::Succeeded => undo = None,
+            // That release has changed nothing.
+            Some(snapshot) if snapshot.taken_at.is_none() => continue,
+            Some(snapshot) if snapshot.is_set_aside => undo = undo.or(before),
+            _ => {}
+        }
+        before = Some(release.spec.number);
+    }
+    undo.map(|number| {
+        format!(
+            "an unfinished rollback has given {name} older data. To return to the newer data and its version, run \
+             `gantry rollback --with-data {number}`"
+        )
+    })
+}
+
 /// Returns the snapshot with the data of the release `number`.
 ///
 /// # Errors
@@ -155,6 +189,10 @@ fn after<'s>(state: &'s State, name: &str, number: u64) -> Result<&'s DataSnapsh
 pub fn find<'s>(state: &'s State, name: &str, number: u64) -> Result<&'s DataSnapshot, ValidationError> {
     let usable = after(state, name, number).and_then(|snapshot| {
         for (node, data) in &snapshot.nodes {
+            let machine = state.node(node).ok_or(Refusal::NodeLeft)?;
+            if machine.spec.availability != Availability::Active {
+                return Err(Refusal::NodeInactive(state.hostname(node).to_string()));
+            }
             for source in data.volumes.iter().chain(data.host_paths.iter().filter(|_| !snapshot.is_set_aside))
             {
                 let shown =
@@ -165,7 +203,7 @@ pub fn find<'s>(state: &'s State, name: &str, number: u64) -> Result<&'s DataSna
                 }
                 let copy =
                     if snapshot.is_set_aside { aside_name } else { snapshot_name }(source, &snapshot.id);
-                if state.node(node).is_some_and(|node| volume::reported(node, &copy).is_none()) {
+                if volume::reported(machine, &copy).is_none() {
                     return Err(Refusal::Expired(shown()));
                 }
             }

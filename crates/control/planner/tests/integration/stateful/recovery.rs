@@ -25,6 +25,25 @@ fn in_stack(stack: &str, mut spec: ServiceSpec) -> ServiceSpec {
     spec
 }
 
+/// Returns a repository of `db` whose backups have these origins and IDs.
+fn listing(world: &World, backups: &[(&str, &str)]) -> recovery::Repositories {
+    let part = |(origin, id): (&str, &str), slot: u64| BackupView {
+        id: id.to_owned(),
+        source: format!("replica-{slot}"),
+        origin: origin.to_owned(),
+        is_current: false,
+        is_unknown: false,
+        cluster: String::new(),
+        time: world.now.into(),
+        snapshot: String::new(),
+        repository: String::new(),
+        complete: false,
+        mount_points: vec!["/0".to_owned()],
+    };
+    [("db".to_owned(), backups.iter().flat_map(|backup| [part(*backup, 1), part(*backup, 2)]).collect())]
+        .into()
+}
+
 /// Returns a cluster whose nodes 1 and 2 are lost, and whose node 3 recovers it, with the ID of `db`.
 ///
 /// `db` has two members with a backup, `client` shares its network, `blog` has a volume without a backup, and
@@ -48,22 +67,9 @@ fn lost() -> (World, ServiceId) {
     world.control("backup", PlanCommand::Start);
     world.await_plan(&db, "backup", gantry_model::plan::PlanState::Complete);
     let history = backup::history(&world.state, &world.service(&db)).expect("a history").clone();
-    let part = |id: &str, slot: u64| BackupView {
-        id: id.to_owned(),
-        source: format!("replica-{slot}"),
-        origin: history.origin.clone(),
-        is_current: false,
-        is_unknown: false,
-        cluster: String::new(),
-        time: world.now.into(),
-        snapshot: String::new(),
-        repository: String::new(),
-        complete: false,
-    };
     let real = &history.backups[0].id;
-    let listed = vec![part(real, 1), part(real, 2), part("forged", 1), part("forged", 2)];
-    let status = recovery::prepare(&world.state, [("db".to_owned(), listed)].into(), &BTreeMap::new())
-        .expect("a plan");
+    let listed = listing(&world, &[(&history.origin, real), (&history.origin, "forged")]);
+    let status = recovery::prepare(&world.state, listed, &BTreeMap::new()).expect("a plan");
     assert_eq!(status.services["db"].backup.as_ref().map(|it| &it.id), Some(real));
     assert!(status.warnings[0].ends_with("--backup db=forged"), "{status:?}");
 
@@ -83,9 +89,14 @@ impl World {
 
     fn update_recovery(&mut self, request: &RecoveryUpdate) {
         let mut status = self.recovery().clone();
-        recovery::update(&self.state, &mut status, request).expect("a valid request");
+        let backups = listing(self, &[("other", "chosen")]);
+        recovery::update(&self.state, &mut status, request, backups).expect("a valid request");
+        self.set_recovery(&status);
+    }
+
+    fn set_recovery(&mut self, status: &RecoveryStatus) {
         let stored = self.state.resources().all::<DisasterRecovery>().next().expect("a recovery");
-        self.apply(&[Change::replace(stored.raw.with_status(&status).into())]);
+        self.apply(&[Change::replace(stored.raw.with_status(status).into())]);
     }
 
     /// Adds node 4, and makes nodes 3 and 4 with these volumes the replacements of 1 and 2.
@@ -163,8 +174,14 @@ fn a_recovery_starts_no_service_before_its_data_is_back() {
     world.steps(3);
     assert_eq!((world.state.runs().len(), world.open_steps()), (runs, Vec::new()), "a drill has an effect");
     let origin = backup::history(&world.state, &world.service(&db)).expect("a history").origin.clone();
+    let restored = world.recovery().services["db"].backup.clone().expect("a backup");
     world.update_recovery(&RecoveryUpdate { confirm: true, ..RecoveryUpdate::default() });
     world.recover(|_| ());
+    // The new server may be lost too, before its first backup.
+    let listed = listing(&world, &[(&origin, &restored.id), ("new", "later")]);
+    let next = recovery::prepare(&world.state, listed, &BTreeMap::new()).expect("a plan");
+    assert_eq!(next.services["db"].backup, Some(restored));
+    assert!(next.warnings[0].ends_with("--backup db=later"), "{next:?}");
     let tick = world.state.service_named("tick").expect("the job").id.clone();
     world.until("the job runs", |world| !world.running(&tick).is_empty());
     assert_eq!(backup::pause_reason(&world.state, &world.service(&db)), None);
@@ -191,6 +208,26 @@ fn a_failed_restore_keeps_its_service_and_the_clients_stopped_until_it_is_retrie
     world.short.insert(STEP.into());
     world.update_recovery(&RecoveryUpdate { retry: true, ..RecoveryUpdate::default() });
     assert_eq!(sorted(world.recover(|_| ())), "client db static");
+}
+
+#[test]
+fn a_service_that_has_got_no_backup_can_be_given_one_later() {
+    let (mut world, _) = lost();
+    let mut status = world.recovery().clone();
+    let db = status.services.get_mut("db").expect("the database");
+    (db.backup, db.missing) = (None, vec!["volume data-1".to_owned()]);
+    world.set_recovery(&status);
+    world.replace_nodes(&[]);
+    assert_eq!(sorted(world.recover(|_| ())), "client static");
+
+    let request =
+        |id: &str| RecoveryUpdate { backups: [("db".into(), id.into())].into(), ..Default::default() };
+    world.update_recovery(&request("chosen"));
+    assert_eq!(sorted(world.recover(|_| ())), "client db static");
+    assert!(world.recovery().services["db"].is_restored);
+    let late =
+        recovery::update(&world.state, &mut world.recovery().clone(), &request("another"), BTreeMap::new());
+    assert!(late.is_err_and(|error| error.to_string().contains("already has its data")));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use gantry_http_server::ApiError;
 use gantry_model::backup::{BackupView, LABEL};
 use gantry_planner::{State, recovery};
 use gantry_resources::application::ProjectFile;
-use gantry_resources::backup_config::{BackupConfig, repository_path};
+use gantry_resources::backup_config::{self, BackupConfig, repository_path};
 use gantry_resources::recovery::{DisasterRecovery, NAME, RecoverRequest, RecoveryStatus};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -141,10 +141,14 @@ pub async fn update(daemon: Shared, UpdateRecovery { body }: UpdateRecovery) -> 
     if !state.is_recovering() {
         return Err(ApiError::not_found("this cluster has no recovery in progress"));
     }
+    let backups = match state.resources().get::<BackupConfig>(backup_config::NAME) {
+        Some(destination) if !body.backups.is_empty() => list_repositories(&state, destination.spec).await?,
+        _ => BTreeMap::new(),
+    };
     let refusal = parking_lot::Mutex::new(None);
     let change = |_: &_, status: &mut RecoveryStatus| {
         let mut refusal = refusal.lock();
-        *refusal = recovery::update(&state, status, &body).err();
+        *refusal = recovery::update(&state, status, &body, backups.clone()).err();
         refusal.is_none()
     };
     daemon.cluster.update_status::<DisasterRecovery>(NAME, change).await?;

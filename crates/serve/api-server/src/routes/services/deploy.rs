@@ -506,7 +506,10 @@ impl<'a> Admission<'a> {
             )));
         }
         let switches = proposal.switches(may_read);
-        let (implicit, data) = (switches.iter().filter(|it| !it.is_explicit), self.describe_data_rollback());
+        let unfinished =
+            || request.release_source.as_ref().and(snapshot::unfinished_rollback(self.before, self.name));
+        let (implicit, data) =
+            (switches.iter().filter(|it| !it.is_explicit), self.describe_data_rollback().or_else(unfinished));
         let implicit = Vec::from_iter(implicit.map(ToString::to_string).chain(data.clone()));
         if !request.confirmed && !implicit.is_empty() {
             let error = ApiError::conflict(implicit.join("\n"));

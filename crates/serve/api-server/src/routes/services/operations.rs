@@ -70,7 +70,8 @@ pub async fn roll_back(
 ) -> Response {
     let state = state(&daemon).await?;
     admission::application::require(&principal, &state, &name, Verb::Update)?;
-    let release = operations::find_release(&state, &name, body.release).map_err(refused)?;
+    let number = body.release.or_else(|| snapshot::previous(&state, &name).filter(|_| body.with_data));
+    let release = operations::find_release(&state, &name, number).map_err(refused)?;
     let mut deployment = DeployRequest {
         replace: true,
         confirmed: body.confirmed,

@@ -68,7 +68,7 @@ pub fn apply(state: &State, service: &str, request: &PlanRequest, now: Timestamp
             let steps = build::replace(&service, spec, *slot, node.map(|node| node.id.clone()));
             start(&mut service, REPLACE, steps, now)?;
         }
-        PlanRequest::ConfirmBackups => return Ok(vec![crate::backup::confirm(state, &service)?]),
+        PlanRequest::ConfirmBackups => return Ok(vec![crate::backup::confirm(state, &service, None)?]),
         PlanRequest::Verify(backup) => {
             let steps = backup::verify_steps(state, &service, backup.clone());
             start(&mut service, VERIFY, steps, now)?;
