@@ -13,6 +13,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("a lost server is recovered with its data, images and files", server),
     full("a recovery resumes after power cuts", power_cuts),
     full("data that was added after the backup keeps its application stopped", added_data),
+    full("a renamed service gets the backup of its earlier name", renamed),
     full("a recovery names bad input, and changes nothing", bad_input),
 ];
 
@@ -145,7 +146,28 @@ fn added_data(old: &Fixture) {
     assert!(output.contains("stays stopped: volume app_new has no backup"), "{output}");
     assert_eq!(new.cli(1).ok("ps -q"), "");
     new.cli(1).ok("compose --project-name app start");
+    assert!(new.cli(1).ok("backup recover").contains("a user has started it"));
     assert_eq!([read(&new, "app_db", "/data/row"), read(&new, "app_wiki", "/pages/row")], ["saved"; 2]);
+}
+
+fn renamed(old: &Fixture) {
+    let (destination, gantry) = (Destination::new(old), old.gantry());
+    let file = |key: &str| {
+        format!(
+            "{{x-gantry: {{backup: true}}, volumes: {{data: {{}}, other: {{}}}}, services: {{
+              {key}: {{image: 'sample:1', volumes: [data:/data]}}, wiki: {{image: 'sample:1', volumes: [other:/data]}}}}}}"
+        )
+    };
+    old.up(&file("db"));
+    old.exec("db", &["sh", "-c", "echo saved > /data/row"]);
+    gantry.ok("backup create app_db");
+    assert_eq!(old.try_up(&file("postgres"), &["--remove-orphans"]).code, 0);
+    gantry.ok("backup create app_wiki");
+    await_state_backup(old);
+
+    let new = Nodes::up(1);
+    new.cli(1).ok(&format!("backup recover --force {}", destination.arguments()));
+    assert_eq!(read(&new, "app_postgres", "/data/row"), "saved");
 }
 
 fn power_cuts(old: &Fixture) {

@@ -11,6 +11,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a snapshot shows one moment with every way of copying", one_moment),
     full("a snapshot that cannot be taken deploys nothing", refusals),
     full("a rollback whose version fails says how to get the newer data back", failed_version),
+    full("copies keep their owner, and nothing can take their place", ownership),
     full("snapshots expire by count and for lack of space", expiry),
     full("a power cut during a rollback leaves the old data or the new", power_cuts),
 ];
@@ -152,13 +153,46 @@ fn failed_version(fixture: &Fixture) {
     assert!(refused.contains("release 1: node node1, which has the data, takes no new tasks"), "{refused}");
     fixture.gantry().ok("node update --availability active node1");
 
-    for arguments in [&["rollback", "--with-data", "--yes"][..], &["rollback"], &["up"]] {
+    for arguments in [&["rollback", "--with-data", "--yes"][..], &["rollback"], &["up"], &["up", "web"]] {
         let failed = fixture.compose(arguments);
         assert!(failed.code != 0 && failed.err.contains("run `gantry rollback --with-data 2`"), "{failed:?}");
+        assert!(!failed.err.contains("`gantry rollback`"), "{failed:?}");
     }
     fixture.done(&["rollback", "--with-data", "--yes", "2"]);
     assert_eq!(state(fixture), "2 122 122 122");
     fixture.up(&file(3));
+}
+
+fn ownership(fixture: &Fixture) {
+    let gantry = fixture.gantry();
+    let file = |version: u32, mounts: &str| {
+        format!(
+            "{{volumes: {{data: {{labels: {{team: red}}}}, old: {{}}}},
+              services: {{web: {{image: 'sample:1', environment: [VERSION={version}], volumes: [{mounts}]}}}}}}"
+        )
+    };
+    up(fixture, &file(1, "data:/data, old:/old"));
+    up(fixture, &file(2, "data:/data, old:/old"));
+    fixture.done(&["rollback", "--with-data", "--yes"]);
+    let copies = gantry.ok("volume ls -q --filter label=team=red --filter name=app_data.");
+    let copies = Vec::from_iter(copies.lines().filter(|name| *name != "app_data"));
+    assert_eq!(copies.len(), 2, "{copies:?}");
+    for name in copies {
+        gantry.ok(&format!("volume rm {name}"));
+        assert!(gantry.fails(&format!("volume create {name}")).err.contains("is reserved"));
+    }
+
+    up(fixture, &file(4, "data:/data"));
+    gantry
+        .ok("ps -aq --filter volume=app_old")
+        .lines()
+        .for_each(|id| drop(gantry.ok(&format!("rm -f {id}"))));
+    gantry.ok("volume rm --force app_old");
+    gantry.ok("volume create --label com.docker.compose.project=app app_old");
+    wait::until("the rollback is refused", WAIT_TIMEOUT, || {
+        let result = fixture.compose(&["rollback", "--with-data", "--dry-run"]);
+        wait::that(result.err.contains("volume app_old has been removed or replaced"), result.err)
+    });
 }
 
 fn expiry(fixture: &Fixture) {

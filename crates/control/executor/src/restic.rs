@@ -1,7 +1,8 @@
 //! Runs the node's `restic` executable. Works with restic 0.14 and later.
 //!
-//! A snapshot's host is its source: `replica-N`, `dump`, `files`, or the ID of a cluster. The tags `cluster=ID` and
-//! `origin=ID` say where a service's snapshot comes from, and `backup=ID` joins the snapshots of one backup.
+//! A snapshot's host is its source: `replica-N`, `dump`, `files`, or the ID of a cluster. The tags
+//! `cluster=ID` and `origin=ID` say where a service's snapshot comes from, and `backup=ID` joins the
+//! snapshots of one backup.
 
 use gantry_model::backup::{BackupView, Repository, Retention};
 use jiff::Timestamp;

@@ -216,6 +216,11 @@ impl Volumes {
             };
         }
         self.check_not_moving(&name)?;
+        if gantry_model::task_volume::is_copy_name(&name) {
+            return Err(rejected(format!(
+                "volume {name} does not exist, and its name is reserved for snapshots and data that was set aside"
+            )));
+        }
         let is_open = request.driver.is_empty() && request.options.is_empty() && !anonymous;
         let found = if is_open { self.locate(&name).await? } else { None };
         found.iter().try_for_each(check_owner)?;

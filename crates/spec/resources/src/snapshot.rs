@@ -4,7 +4,7 @@ use gantry_model::id::NodeId;
 use gantry_model::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// An application's data as it was before a release was deployed. The nodes keep the copies, and delete them
 /// without telling the managers.
@@ -26,8 +26,8 @@ pub struct DataSnapshot {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeData {
-    /// The names of the volumes.
-    pub volumes: BTreeSet<String>,
+    /// The IDs of the volumes' data, by name.
+    pub volumes: BTreeMap<String, String>,
     /// The sources of the bind mounts. None is inside another.
     pub host_paths: Vec<String>,
 }

@@ -10,10 +10,10 @@ use super::{
 };
 use gantry_engine::{Filters, MountPoint, Replacement};
 use gantry_model::task_volume::{
-    FILESYSTEM_OPTION, SNAPSHOT_LABEL, SNAPSHOT_SOURCE_LABEL, aside_name, snapshot_id, snapshot_name,
+    FILESYSTEM_OPTION, SNAPSHOT_LABEL, SNAPSHOT_SOURCE_LABEL, aside_name, copied_labels, snapshot_id,
+    snapshot_name,
 };
 use rustix::fs::{Mode, OFlags};
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -149,13 +149,20 @@ impl OperationController {
         for (part, new) in live.iter().chain(&others).zip(storage) {
             let labels = [(SNAPSHOT_LABEL, application), (SNAPSHOT_SOURCE_LABEL, &part.source)].into_iter();
             let labels = labels.chain((part.method == Method::File).then_some((FILE_LABEL, "true")));
-            let labels = BTreeMap::from_iter(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
-            new.keep_as(&snapshot_name(&part.source, id), labels).await?;
+            let mut all =
+                store.get(&part.source).map(|volume| copied_labels(volume.labels)).unwrap_or_default();
+            all.extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            new.keep_as(&snapshot_name(&part.source, id), all).await?;
         }
         let own = Filters::from([("label".to_owned(), vec![format!("{SNAPSHOT_LABEL}={application}")])]);
         let is_kept = |other: &str| other == id || keep.iter().any(|kept| kept == other);
-        for old in store.list(&own)?.iter().filter(|it| snapshot_id(&it.name).is_some_and(|id| !is_kept(id)))
-        {
+        // An earlier application with this name may have been someone else's.
+        let is_old = |name: &str| {
+            snapshot_id(name).is_some_and(|id| {
+                !is_kept(id) && parts.iter().any(|it| snapshot_name(&it.source, id) == name)
+            })
+        };
+        for old in store.list(&own)?.iter().filter(|it| is_old(&it.name)) {
             // A user may have mounted it to look inside. It then expires later.
             drop(store.remove(&old.name, false).await);
         }

@@ -23,6 +23,7 @@ use gantry_model::service::{LABEL_STACK, Service};
 use gantry_model::task_volume::is_below;
 use gantry_resources::application::{Application, ProjectFile};
 use gantry_resources::backup_config::{self, BackupConfig, repository_path};
+use gantry_resources::backup_history::BackupHistory;
 use gantry_resources::recovery::{
     DisasterRecovery, LostNode, NAME, RecoveredImage, RecoveredService, RecoveryPhase, RecoveryStatus,
     RecoveryUpdate,
@@ -47,6 +48,28 @@ fn is_paused(service: &Service) -> bool {
     service.spec.mode.is_job() || is_job(&service.spec)
 }
 
+/// Returns the path and the history of the repository with a service's data. Until its first backup, a renamed
+/// service has that of its earlier name.
+pub fn repository<'s>(state: &'s State, service: &Service) -> (String, Option<&'s BackupHistory>) {
+    let own = backup::history(state, service);
+    if own.and_then(BackupHistory::latest).is_none() {
+        if let Some(parent) = own.and_then(|it| it.parent.as_ref()) {
+            return (parent.repository.clone(), own);
+        }
+        let ids = BTreeSet::from_iter(records(state, service).into_values().map(|record| record.id.clone()));
+        let is_orphan = |path: &str| state.services().iter().all(|it| repository_path(&it.spec) != path);
+        let all = state.resources().all::<BackupHistory>();
+        let same = all.filter(|it| {
+            !it.spec.volumes.is_empty() && it.spec.volumes.is_subset(&ids) && is_orphan(&it.metadata.name)
+        });
+        if let Some((_, it)) = same.filter_map(|it| Some((it.spec.latest()?.time, it))).max_by_key(|it| it.0)
+        {
+            return (it.metadata.name.clone(), Some(it.spec));
+        }
+    }
+    (repository_path(&service.spec), own)
+}
+
 /// Chooses a service's backup among those in its repository. Adds to `warnings` why there is none, or that
 /// there is a later one.
 fn choose(
@@ -56,11 +79,13 @@ fn choose(
     id: Option<&String>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<BackupView>> {
-    let (name, history) = (&service.spec.name, backup::history(state, service));
+    let (name, history) = (&service.spec.name, repository(state, service).1);
     backup::mark(state, service, history, &mut backups);
     // A recovered service has no backup of its new origin at first.
     let parent = history.filter(|it| it.latest().is_none() && id.is_none()).and_then(|it| it.parent.as_ref());
-    let is_own = |it: &BackupView| it.is_current || parent.is_some();
+    // A recovered server may have been lost before it has saved its state.
+    let cluster = state.cluster().map(|it| it.cluster.id.as_str());
+    let is_own = |it: &BackupView| it.is_current || parent.is_some() || Some(it.cluster.as_str()) == cluster;
     let latest = backups.iter().filter(|it| is_own(it) && it.complete).map(|it| it.id.clone()).max();
     let flag = |id: &str| format!("To restore it, use --backup {name}={id}");
     let (wanted, origin) = (id.or(parent.map(|it| &it.id)), parent.map(|it| it.origin.as_str()));
@@ -120,7 +145,8 @@ fn assign(
         else {
             continue;
         };
-        let recorded = backup::history(state, service).into_iter().flat_map(|history| &history.backups);
+        let (repository, history) = repository(state, service);
+        let recorded = history.into_iter().flat_map(|history| &history.backups);
         item.bytes = recorded.filter(|it| it.id == found.id).map(|it| it.bytes).max().unwrap_or_default();
         item.backed_up_at = Some(found.time);
         let parts = all.iter().filter(|it| (&it.origin, &it.id) == (&found.origin, &found.id));
@@ -129,7 +155,7 @@ fn assign(
             service,
             &parts.flat_map(|it| it.mount_points.iter().map(|it| clean_path(it))).collect(),
         );
-        let (destination, repository) = (backup_config::NAME.to_owned(), repository_path(&service.spec));
+        let destination = backup_config::NAME.to_owned();
         item.backup = Some(BackupRef { destination, repository, origin: found.origin, id: found.id });
     }
     for service in state.services().iter() {
@@ -145,8 +171,8 @@ fn assign(
     Ok(())
 }
 
-/// Plans the recovery of the cluster whose state was backed up as `state`. `chosen` has the IDs of the backups
-/// that a user has asked for, by service name.
+/// Plans the recovery of the cluster whose state was backed up as `state`. `chosen` has the IDs of the
+/// backups that a user has asked for, by service name.
 ///
 /// # Errors
 ///

@@ -13,7 +13,7 @@ use crate::dirs::{is_mount_point, names};
 use crate::error::{Conflict, Result, io};
 use crate::record::VolumeRecord;
 use gantry_linux::root::Root;
-use gantry_model::task_volume::{SET_ASIDE_INFIX, aside_name};
+use gantry_model::task_volume::{SET_ASIDE_INFIX, aside_name, copied_labels};
 use jiff::Timestamp;
 use rustix::fs::RenameFlags;
 use std::collections::BTreeMap;
@@ -180,7 +180,7 @@ impl Replacement {
             return exchange(self.temp.path(), &own).map(|()| None);
         }
         // The old data must never be in a temporary directory, so the new data becomes a volume first.
-        self.adopt(&aside, BTreeMap::new()).await?;
+        self.adopt(&aside, copied_labels(self.record.labels.clone())).await?;
         exchange(&volumes.dir(&aside), &own).map(|()| Some(aside))
     }
 
@@ -243,7 +243,8 @@ impl VolumeCopy {
     pub async fn set_aside(self, restore: &str) -> Result<String> {
         let Self { new, .. } = self;
         let (aside, own) = (aside_name(&new.record.name, restore), new.temp.volumes.dir(&new.record.name));
-        new.keep_as(&aside, BTreeMap::new()).await?;
+        let labels = copied_labels(new.record.labels.clone());
+        new.keep_as(&aside, labels).await?;
         drop(fs::remove_file(own.join(WAS_EMPTY_FILE)));
         let mark = own.join(RESTORE_FILE);
         fs::write(&mark, restore)
@@ -279,7 +280,8 @@ impl Volumes {
     }
 
     /// Atomically gives a volume the data that [`Replacement::stage`] has kept for `restore`. Returns the
-    /// name of the new volume that has the old data and snapshots. An empty one is made only with `keeps_empty`.
+    /// name of the new volume that has the old data and snapshots. An empty one is made only with
+    /// `keeps_empty`.
     ///
     /// # Errors
     ///

@@ -284,8 +284,8 @@ fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
         .map_err(|e| Error::from_cause("prepare the restored state", &e))
 }
 
-/// Ends the volume moves, removals, plans and rollbacks with data in a restored state. Resuming an old move or
-/// removal could delete a volume that is now in use again.
+/// Ends the volume moves, removals, plans and rollbacks with data in a restored state. Resuming an old move
+/// or removal could delete a volume that is now in use again.
 fn drop_operations(old: &mut State) -> Result<()> {
     let changes =
         [gantry_planner::plans::reset(old), gantry_planner::application::snapshot::reset(old)].concat();

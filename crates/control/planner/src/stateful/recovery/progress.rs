@@ -17,10 +17,11 @@ use crate::{member, plans, volume};
 use gantry_model::backup::BackupRef;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
-use gantry_model::plan::{PlanRequest, PlanState};
+use gantry_model::plan::{Action, PlanRequest, PlanState};
 use gantry_model::service::Service;
 use gantry_resources::application::api::LifecycleRequest;
 use gantry_resources::application::{Application, DeploymentState, Write, service_key};
+use gantry_resources::backup_config;
 use gantry_resources::recovery::{
     DisasterRecovery, NAME, RecoveredService, RecoveryPhase as Phase, RecoveryStatus,
 };
@@ -47,7 +48,17 @@ pub fn plan(state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
         let after = state.preview(now, &changes).unwrap_or_default();
         let restored = stored.status.services.iter().filter(|(_, item)| item.is_restored);
         changes.extend(restored.filter_map(|(name, item)| {
-            backup::confirm(&after, state.service_named(name)?, item.backup.clone()).ok()
+            // A user may have restored another backup since.
+            let service = state.service_named(name)?;
+            let is_later = |plan: &&gantry_model::plan::Plan| {
+                plan.state == PlanState::Complete && plan.started_at > item.since
+            };
+            let mut steps = service.plan(RESTORE).filter(is_later).into_iter().flat_map(|plan| &plan.steps);
+            let later = steps.find_map(|step| match &step.action {
+                Action::Execute(kind) => kind.restored().filter(|it| it.destination == backup_config::NAME),
+                _ => None,
+            });
+            backup::confirm(&after, service, later.or(item.backup.as_ref()).cloned()).ok()
         }));
         return Plan { changes, wake_at: None };
     }
@@ -99,6 +110,9 @@ impl<'p> Pass<'p> {
     fn advance(&mut self, name: &str) {
         let item = self.status.services[name].clone();
         let next = match self.state.service_named(name) {
+            Some(service) if item.phase == Phase::Stopped && is_started(self.state, service) => {
+                Ok((Phase::Running, "a user has started it".to_owned()))
+            }
             _ if item.phase.is_final() => return,
             None => Ok((Phase::Stopped, "the service was removed".to_owned())),
             Some(service) => match item.phase {
@@ -412,6 +426,10 @@ impl<'p> Pass<'p> {
             DeploymentState::Failed | DeploymentState::Cancelled => (Phase::Failed, deployment.reason()),
         }
     }
+}
+
+fn is_started(state: &State, service: &Service) -> bool {
+    !is_paused(service) && !service.spec.is_stopped() && !member::ready(state, service).is_empty()
 }
 
 /// Returns whether a service belongs to an application, and not just to a stack.

@@ -359,6 +359,10 @@ fn readiness(service: &Service) -> String {
     }
 }
 
+/// The verdict on a failed update that is not rolled back automatically.
+pub(super) const NEEDS_ROLLBACK: &str =
+    "the new version failed; run `gantry rollback` to restore the previous version";
+
 fn verdict(service: &Service, update: UpdateState) -> Option<&'static str> {
     let action = service.spec.update_config.as_ref().map(UpdateConfig::failure_action);
     match update {
@@ -366,7 +370,7 @@ fn verdict(service: &Service, update: UpdateState) -> Option<&'static str> {
         UpdateState::Paused
             if service.lifecycle().is_compose() && action == Some(FailureAction::Rollback) =>
         {
-            Some("the new version failed; run `gantry rollback` to restore the previous version")
+            Some(NEEDS_ROLLBACK)
         }
         UpdateState::Paused => Some("the update failed and is paused"),
         UpdateState::RollbackPaused => Some("both the update and the rollback failed"),

@@ -47,6 +47,8 @@ enum Refusal {
     NodeLeft,
     #[error("node {0}, which has the data, takes no new tasks. Make it active first")]
     NodeInactive(String),
+    #[error("{0} has been removed or replaced since the snapshot")]
+    Removed(String),
     #[error("{0} has moved to another node since the snapshot")]
     Moved(String),
     #[error("the snapshot of {0} has expired, was removed, or was deleted for lack of disk space")]
@@ -85,7 +87,7 @@ fn data(state: &State, name: &str) -> Nodes {
                 }
                 None => {
                     let mut data = node();
-                    data.volumes.insert(Volume::name_of(&record).to_owned());
+                    data.volumes.insert(Volume::name_of(&record).to_owned(), bound.id.clone());
                     data
                 }
             };
@@ -116,7 +118,7 @@ fn check(state: &State, name: &str, nodes: &Nodes) -> Result<(), Refusal> {
     for (record, bound) in others.flat_map(|service| written(state, service)) {
         let is_shared = |own: &NodeData| match Volume::host_path(&record).map(|it| it.path) {
             Some(path) => own.host_paths.iter().any(|it| is_below(it, &path) || is_below(&path, it)),
-            None => own.volumes.contains(Volume::name_of(&record)),
+            None => own.volumes.contains_key(Volume::name_of(&record)),
         };
         if nodes.get(&bound.node_id).is_some_and(is_shared) {
             return Err(Refusal::Shared(Volume::describe(&record)));
@@ -193,13 +195,18 @@ pub fn find<'s>(state: &'s State, name: &str, number: u64) -> Result<&'s DataSna
             if machine.spec.availability != Availability::Active {
                 return Err(Refusal::NodeInactive(state.hostname(node).to_string()));
             }
-            for source in data.volumes.iter().chain(data.host_paths.iter().filter(|_| !snapshot.is_set_aside))
+            for source in data.volumes.keys().chain(data.host_paths.iter().filter(|_| !snapshot.is_set_aside))
             {
                 let shown =
                     || if source.starts_with('/') { source.clone() } else { format!("volume {source}") };
                 let mut records = volume::records(state, source).peekable();
                 if records.peek().is_some() && records.all(|it| it.spec.node_id != *node) {
                     return Err(Refusal::Moved(shown()));
+                }
+                // The volume that has its name now may be someone else's.
+                let id = data.volumes.get(source).map(String::as_str).filter(|id| !id.is_empty());
+                if id.is_some() && volume::data_id(machine, source) != id {
+                    return Err(Refusal::Removed(shown()));
                 }
                 let copy =
                     if snapshot.is_set_aside { aside_name } else { snapshot_name }(source, &snapshot.id);
@@ -221,7 +228,7 @@ pub fn find<'s>(state: &'s State, name: &str, number: u64) -> Result<&'s DataSna
 pub fn omitted(state: &State, name: &str, snapshot: &DataSnapshot) -> BTreeSet<String> {
     let has_path =
         |path: &str| snapshot.nodes.values().flat_map(|it| &it.host_paths).any(|it| is_below(path, it));
-    let has_volume = |volume: &str| snapshot.nodes.values().any(|it| it.volumes.contains(volume));
+    let has_volume = |volume: &str| snapshot.nodes.values().any(|it| it.volumes.contains_key(volume));
     let mut omitted = BTreeSet::new();
     for service in services(state, name) {
         let volumes = written(state, service).into_keys().filter(|it| Volume::host_path(it).is_none());

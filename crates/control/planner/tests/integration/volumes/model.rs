@@ -8,6 +8,7 @@
 //! - a container that a user has stopped gets no successor,
 //! - no backup or restore works on a volume that a container writes to,
 //! - a rollback with data changes all of an application's data or none,
+//! - a recovery on new machines starts no service without its data, and ends,
 //! - a scheduler can always use what it has reserved,
 //! - a service that waits says why, and all run once the faults are repaired.
 //!
@@ -17,6 +18,7 @@ mod cluster_volume;
 mod machine;
 mod operations;
 mod plans;
+mod recovery;
 mod reservation;
 mod snapshots;
 mod standby;
@@ -35,6 +37,7 @@ use jiff::SignedDuration;
 use machine::Machine;
 use operations::Operation;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const NODES: usize = 3;
@@ -52,6 +55,8 @@ struct Model {
     world: World,
     deployer: Deployer,
     rng: Rng,
+    /// The numbers of the nodes.
+    nodes: RangeInclusive<usize>,
     machines: BTreeMap<NodeId, Machine>,
     driver: Driver,
     /// The rows that were acknowledged, by volume or host path.
@@ -87,6 +92,7 @@ impl Model {
             world: World::new(NODES),
             deployer: Deployer::default(),
             rng: Rng(seed),
+            nodes: 1..=NODES,
             machines: (1..=NODES).map(|number| (node(number), Machine::default())).collect(),
             driver: Driver::default(),
             acknowledged: BTreeMap::new(),
@@ -128,6 +134,9 @@ impl Model {
                 changes = self.deployer.plan(&world.state, world.now, &mut world.ids).changes;
             }
             if changes.is_empty() {
+                changes = gantry_planner::recovery::plan(&world.state, world.now, &mut world.ids).changes;
+            }
+            if changes.is_empty() {
                 return;
             }
             world.apply(&changes);
@@ -139,7 +148,7 @@ impl Model {
     fn seconds(&mut self, count: u64) {
         for _ in 0..count {
             self.plan();
-            for number in 1..=NODES {
+            for number in self.nodes.clone() {
                 if !self.machines[&node(number)].is_cut_off {
                     self.follow_assignment(&node(number));
                     self.run_steps(&node(number));
@@ -223,6 +232,7 @@ impl Model {
             self.seconds(seconds);
             self.check_reasons();
         }
+        let (state, acknowledged) = (self.world.state.clone(), self.acknowledged.clone());
         self.repair_all();
         // A plan may fail only now, when a node reports the step that its fault has ended.
         self.seconds(12);
@@ -241,7 +251,12 @@ impl Model {
             self.seconds(12);
             serving = std::array::from_fn(|index| self.serving_slots(index));
             if serving == [1, 1, 3, 3, 3, 1] {
-                return self.check_reservation();
+                self.check_reservation();
+                // Only those have a backup destination.
+                if self.has_members {
+                    self.recover(state, acknowledged);
+                }
+                return;
             }
         }
         self.fail(&format!("only {serving:?} tasks run in a healthy cluster"));

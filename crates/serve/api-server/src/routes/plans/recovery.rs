@@ -14,7 +14,7 @@ use gantry_http_server::ApiError;
 use gantry_model::backup::{BackupView, LABEL};
 use gantry_planner::{State, recovery};
 use gantry_resources::application::ProjectFile;
-use gantry_resources::backup_config::{self, BackupConfig, repository_path};
+use gantry_resources::backup_config::{self, BackupConfig};
 use gantry_resources::recovery::{DisasterRecovery, NAME, RecoverRequest, RecoveryStatus};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -106,8 +106,8 @@ async fn list_repositories(
     destination: &BackupConfig,
 ) -> Result<BTreeMap<String, Vec<BackupView>>, ApiError> {
     let services = state.persistent_services().filter(|service| service.spec.enables(LABEL));
-    let repositories =
-        services.map(|it| (it.spec.name.clone(), Restic(destination.repository(repository_path(&it.spec)))));
+    let repositories = services
+        .map(|it| (it.spec.name.clone(), Restic(destination.repository(recovery::repository(state, it).0))));
     let list = |(name, restic): (String, Restic)| async move {
         within_timeout(&restic, restic.backups()).await.map(|backups| (name, backups))
     };

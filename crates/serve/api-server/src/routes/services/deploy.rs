@@ -506,8 +506,9 @@ impl<'a> Admission<'a> {
             )));
         }
         let switches = proposal.switches(may_read);
-        let unfinished =
-            || request.release_source.as_ref().and(snapshot::unfinished_rollback(self.before, self.name));
+        let unfinished = || {
+            snapshot::unfinished_rollback(self.before, self.name).filter(|_| self.source != Source::Services)
+        };
         let (implicit, data) =
             (switches.iter().filter(|it| !it.is_explicit), self.describe_data_rollback().or_else(unfinished));
         let implicit = Vec::from_iter(implicit.map(ToString::to_string).chain(data.clone()));

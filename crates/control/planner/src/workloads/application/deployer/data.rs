@@ -61,8 +61,8 @@ impl Step<'_> {
         self.application.metadata.name.clone()
     }
 
-    /// Returns the snapshot of the release that is being deployed. If it has no ID yet, stores one and returns
-    /// `None`, because a second write to the release in this batch would expect a stale version.
+    /// Returns the snapshot of the release that is being deployed. If it has no ID yet, stores one and
+    /// returns `None`, because a second write to the release in this batch would expect a stale version.
     fn snapshot(&mut self) -> Option<DataSnapshot> {
         Some(self.edit_snapshot(|_| ())).filter(|_| self.plan.changes.is_empty())
     }
@@ -144,7 +144,7 @@ impl Step<'_> {
         for (node, data) in &snapshot.nodes {
             let operation = Operation {
                 host: TaskId::default(),
-                volumes: Vec::from_iter(data.volumes.iter().cloned()),
+                volumes: Vec::from_iter(data.volumes.keys().cloned()),
                 kind: kind.clone(),
                 host_paths: data.host_paths.clone(),
                 env: Vec::new(),

@@ -233,7 +233,7 @@ impl Model {
         }
     }
 
-    fn machine(&mut self, number: usize) -> &mut Machine {
+    pub(super) fn machine(&mut self, number: usize) -> &mut Machine {
         self.machines.get_mut(&node(number)).expect("a machine")
     }
 

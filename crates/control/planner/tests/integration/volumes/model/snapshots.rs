@@ -33,8 +33,8 @@ impl Model {
             .is_some_and(|it| it.stage.replaces_data())
     }
 
-    /// Rolls back to any release that has the same services and a usable snapshot. That does not excuse an old
-    /// version on newer data.
+    /// Rolls back to any release that has the same services and a usable snapshot. That does not excuse an
+    /// old version on newer data.
     pub(super) fn roll_back_with_data(&mut self) {
         if self.is_replacing_data() {
             return;
