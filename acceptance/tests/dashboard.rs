@@ -26,6 +26,7 @@ const CASES: &[Case<Fixture>] = &[
     full("a node is seen to empty, by the keyboard alone", |bench| bench.shows("drain")),
     full("a blue-green update is aborted or promoted with a button", promotion),
     full("a member is replaced, a plan is run and a snapshot is taken", members),
+    full("an application is rolled back with its data", rollback_with_data),
     full("scripts of containers are text", hostile),
     full("the page goes on with another manager", manager_failure::loss),
     full("Firefox shows every page, too", firefox).requires(fixtures::micromamba),
@@ -127,6 +128,18 @@ fn promotion(bench: &Fixture) {
         cli.ok(&format!("service update -d --update-strategy blue-green --env-add VERSION=2 {name}"));
     }
     bench.shows("promotion");
+}
+
+fn rollback_with_data(bench: &Fixture) {
+    let exec = |script: &str| {
+        let (number, id) = bench.nodes.container_of("shop_worker");
+        bench.nodes.docker(number).ok_args(&["exec", &id, "sh", "-c", script])
+    };
+    exec("echo old > /data/row");
+    bench.deploy(&format!("x-gantry: {{snapshot: true}}{}", SHOP.replace("sleep 1", "sleep 2")));
+    exec("echo new > /data/row");
+    bench.shows("rollbackWithData");
+    assert_eq!(exec("cat /data/row"), "old");
 }
 
 fn members(bench: &Fixture) {

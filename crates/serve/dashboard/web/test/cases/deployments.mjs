@@ -1,6 +1,6 @@
-// Cases for the catalog and for Git repositories. `acceptance/tests/git_deployments.rs` checks their effects.
+// Cases for the catalog, for Git repositories and for rollbacks. The tests that run them check their effects.
 
-import { cell, check, fillIn, follow, inspect, open, overhear, press, pressAndConfirm, rows, see } from "../steps.mjs";
+import { cell, check, fillIn, follow, inspect, open, overhear, press, pressAndConfirm, rows, see, tab } from "../steps.mjs";
 
 /** Returns the repository URL that the test added to the dashboard's address. */
 const source = (address) => new URL(address).searchParams.get("source");
@@ -99,4 +99,20 @@ export async function takeOver(page) {
     await press(page, "Save and deploy");
     await see(page, `Saved ${name}`);
   }
+}
+
+/** The second release of `shop` has taken a snapshot, and its volume has no backups. */
+export async function rollbackWithData(page) {
+  await open(page, "Applications");
+  await follow(page, "shop");
+  await tab(page, "Releases");
+  await press(page, "Roll back with data");
+  await see(page, "gantry rollback --with-data --project-name shop 1");
+  await inspect(page, "a rollback with data");
+  await page.getByRole("dialog").getByRole("button", { name: "Roll back" }).click();
+  await see(page, "3 releases");
+  await page.getByRole("dialog").waitFor({ state: "hidden" });
+  await open(page, "Volumes");
+  await see(page, "Last verified");
+  await inspect(page, "the coverage of backups");
 }
