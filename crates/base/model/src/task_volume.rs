@@ -153,8 +153,8 @@ pub fn aside_name(volume: &str, restore: &str) -> String {
     format!("{volume}{SET_ASIDE_INFIX}{restore}")
 }
 
-/// Returns whether `name` has the form of a [`snapshot_name`] or an [`aside_name`]. Rollbacks trust those names,
-/// so users cannot create such a volume.
+/// Returns whether `name` has the form of a [`snapshot_name`] or an [`aside_name`]. Rollbacks trust those
+/// names, so users cannot create such a volume.
 pub fn is_copy_name(name: &str) -> bool {
     let is_time =
         |id: &str| id.split_once('T').is_some_and(|(day, _)| day.len() == 8 && day.parse::<u32>().is_ok());
@@ -163,8 +163,8 @@ pub fn is_copy_name(name: &str) -> bool {
         .any(|infix| name.rsplit_once(infix).is_some_and(|(_, id)| is_time(id)))
 }
 
-/// Returns the labels that a copy of a volume keeps, so that the same users have access to it. It belongs to no
-/// project or service.
+/// Returns the labels that a copy of a volume keeps, so that the same users have access to it. It belongs to
+/// no project or service.
 pub fn copied_labels(mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
     labels.retain(|key, _| {
         key == crate::team::OWNER_LABEL || !key.starts_with("com.docker.") && !key.starts_with("gantry.")

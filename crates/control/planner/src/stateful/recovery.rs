@@ -48,8 +48,8 @@ fn is_paused(service: &Service) -> bool {
     service.spec.mode.is_job() || is_job(&service.spec)
 }
 
-/// Returns the path and the history of the repository with a service's data. Until its first backup, a renamed
-/// service has that of its earlier name.
+/// Returns the path and the history of the repository with a service's data. Until its first backup, a
+/// renamed service has that of its earlier name.
 pub fn repository<'s>(state: &'s State, service: &Service) -> (String, Option<&'s BackupHistory>) {
     let own = backup::history(state, service);
     if own.and_then(BackupHistory::latest).is_none() {
