@@ -60,6 +60,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("stateful::django", || with_image(1), &[django::CASES]);
     suite.add("stateful::btrfs", || with_image(1), &[btrfs::CASES]);
     suite.add("stateful::btrfs", || with_image(3), &[btrfs::CLUSTER_CASES]);
+    suite.add("stateful::snapshots", || with_image(3), &[snapshots::CLUSTER_CASES]);
     suite.add("stateful::backups", || with_image(3), &[backups::CLUSTER_CASES]);
     suite.add("stateful::standby", || with_image(3), &[standby::CASES]);
     suite.add("stateful::shared_storage", || (), &[shared_storage::CASES]);
@@ -363,4 +364,18 @@ fn rejected_update(fixture: &Fixture) {
         let name = fixture.nodes.docker(node).ok(&format!("inspect --format {{{{.Name}}}} {id}"));
         wait::that(name == "/app-db-1", name)
     });
+}
+
+/// Returns when the container of a service was last started.
+fn started_at(fixture: &Fixture, service: &str) -> String {
+    let (number, id) = fixture.nodes.container_of(service);
+    fixture.nodes.docker(number).ok(&format!("inspect --format {{{{.State.StartedAt}}}} {id}"))
+}
+
+/// Runs `work` while a path on the first node cannot be renamed.
+fn while_immutable<T>(fixture: &Fixture, path: &str, work: impl FnOnce() -> T) -> T {
+    fixture.nodes.sh(1, &format!("chattr +i {path}"));
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+    fixture.nodes.sh(1, &format!("chattr -i {path}"));
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

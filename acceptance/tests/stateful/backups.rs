@@ -1,6 +1,6 @@
 //! Backups, checked with the real restic.
 
-use super::{Members, await_alert, with_image};
+use super::{Members, await_alert, started_at, while_immutable, with_image};
 use crate::applications::Fixture;
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::object_store::{ObjectStore, Transport};
@@ -185,15 +185,28 @@ fn interrupted(fixture: &Fixture) {
     let gantry = fixture.gantry();
     Destination::new(fixture);
     fixture.up(FILE);
-    gantry.ok("backup create app_db");
+    let created = gantry.ok("backup create app_db");
+    assert!(created.ends_with(&format!("Created backup {}", ids(fixture)[0])), "{created}");
+    for from in ["typo", "services/typo"] {
+        let failure = gantry.fails(&format!("backup ls --from {from} app_db")).err;
+        assert!(failure.contains(&format!("repositories are {REPOSITORY}")), "{failure}");
+    }
     let db = Members::new(&fixture.nodes, "app_db");
     db.sh(1, "echo new > /data/row");
     gantry.ok("run -d --name reader -v app_data-1:/data:ro sample:1");
-    let failure = gantry.fails("backup restore --force app_db").err;
-    assert!(failure.contains("it is mounted") && failure.contains("has its previous data"), "{failure}");
+    let (before, restore) =
+        (started_at(fixture, "app_db"), || gantry.fails("backup restore --force app_db").err);
+    let failure = restore();
+    assert!(
+        failure.contains("First stop container reader") && started_at(fixture, "app_db") == before,
+        "{failure}"
+    );
+    gantry.ok("rm -f reader");
+    let volume = gantry.ok("volume inspect --format {{.Mountpoint}}/.. app_data-1");
+    let failure = while_immutable(fixture, &volume, restore);
+    assert!(failure.contains("not permitted") && failure.contains("has its previous data"), "{failure}");
     db.await_ready(1, WAIT_TIMEOUT);
     assert_eq!(db.sh(1, "cat /data/row"), "new");
-    gantry.ok("rm -f reader");
 
     gantry.ok("backup restore --force --detach app_db");
     gantry.ok("plan pause app_db restore");

@@ -3,6 +3,7 @@
 use super::backups::Destination;
 use super::{Members, await_alert};
 use crate::applications::Fixture;
+use crate::dashboard::{Dashboard, browse};
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::Nodes;
 use acceptance::random::Random;
@@ -13,6 +14,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("a lost server is recovered with its data, images and files", server),
     full("a recovery resumes after power cuts", power_cuts),
     full("data that was added after the backup keeps its application stopped", added_data),
+    full("a recovery is confirmed in the dashboard", in_dashboard),
     full("a renamed service gets the backup of its earlier name", renamed),
     full("a recovery names bad input, and changes nothing", bad_input),
 ];
@@ -119,6 +121,14 @@ fn server(old: &Fixture) {
         matches!(Vec::from_iter(origins.lines())[..], [a, b] if !b.starts_with(a) && b.ends_with('*')),
         "{origins}"
     );
+}
+
+fn in_dashboard(old: &Fixture) {
+    let (destination, new) = (back_up_and_lose(old), Nodes::up(1));
+    new.cli(1).ok(&format!("backup recover --force {}", destination.arguments()));
+    let dashboard = Dashboard::open(&new, "");
+    browse("recovery", &dashboard.address);
+    new.cli(1).ok("backup create app_db");
 }
 
 fn added_data(old: &Fixture) {

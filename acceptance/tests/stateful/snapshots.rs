@@ -16,6 +16,8 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a power cut during a rollback leaves the old data or the new", power_cuts),
 ];
 
+pub const CLUSTER_CASES: &[Case<Fixture>] = &[full("a move says that it leaves the snapshots behind", moved)];
+
 /// The migration writes its version to a volume, a directory and a file.
 fn file(version: u32) -> String {
     format!(
@@ -134,12 +136,25 @@ fn refusals(fixture: &Fixture) {
     fixture.exec("web", &["rm", "/data/large"]);
     up(fixture, &file(2));
     gantry.ok("run -d --name reader -v app_data:/data:ro sample:1");
-    let failure = fixture.compose(&["rollback", "--with-data", "--yes", "1"]).err;
-    assert!(failure.contains("it is mounted") && failure.contains("has its previous data"), "{failure}");
-    assert!(state(fixture).starts_with("2 12"), "{}", state(fixture));
+    let (roll_back, started) = (
+        || fixture.compose(&["rollback", "--with-data", "--yes", "1"]).err,
+        || super::started_at(fixture, "app_web"),
+    );
+    let (before, failure) = (started(), roll_back());
+    assert!(failure.contains("First stop container reader") && started() == before, "{failure}");
     gantry.ok("rm -f reader");
+    // The last part cannot be swapped.
+    let failure =
+        super::while_immutable(fixture, &fixture.nodes.path("app/sqlite").display().to_string(), roll_back);
+    assert!(failure.contains("not permitted") && failure.contains("has its previous data"), "{failure}");
+    // The migration runs again when the services start.
+    let found = state(fixture);
+    assert!(found.starts_with("2 ") && found.split(' ').skip(1).all(|it| it.starts_with("12")), "{found}");
     fixture.done(&["rollback", "--with-data", "--yes", "1"]);
     assert_eq!(state(fixture), "1 11 11 11");
+    fixture.nodes.sh(1, &format!("rm -r {}.replaced-*", fixture.nodes.path("app/files").display()));
+    let failure = fixture.compose(&["rollback", "--with-data", "--yes"]).err;
+    assert!(failure.contains("which had the data that was set aside, has been removed"), "{failure}");
 }
 
 fn failed_version(fixture: &Fixture) {
@@ -158,6 +173,8 @@ fn failed_version(fixture: &Fixture) {
         assert!(failed.code != 0 && failed.err.contains("run `gantry rollback --with-data 2`"), "{failed:?}");
         assert!(!failed.err.contains("`gantry rollback`"), "{failed:?}");
     }
+    let refused = fixture.gantry().fails("service rollback app_migrate").err;
+    assert!(refused.contains("run `gantry rollback --with-data 2`"), "{refused}");
     fixture.done(&["rollback", "--with-data", "--yes", "2"]);
     assert_eq!(state(fixture), "2 122 122 122");
     fixture.up(&file(3));
@@ -193,13 +210,40 @@ fn ownership(fixture: &Fixture) {
         let result = fixture.compose(&["rollback", "--with-data", "--dry-run"]);
         wait::that(result.err.contains("volume app_old has been removed or replaced"), result.err)
     });
+
+    fixture.done(&["down"]);
+    let before = snapshots(fixture);
+    for version in 1..=2 {
+        up(fixture, &file(version, "data:/data").replace("labels: {team: red}", "name: other"));
+    }
+    assert!(before > 0 && snapshots(fixture) == before, "a later application has deleted them");
+}
+
+fn moved(fixture: &Fixture) {
+    let file = |version: u32| {
+        format!(
+            "{{volumes: {{data: {{}}}}, services: {{web: {{image: 'sample:1', environment: [VERSION={version}], volumes: ['data:/data']}}}}}}"
+        )
+    };
+    (1..=2).for_each(|version| up(fixture, &file(version)));
+    wait::until("the snapshot is reported", WAIT_TIMEOUT, || {
+        let result = fixture.compose(&["rollback", "--with-data", "--dry-run"]);
+        wait::that(result.code == 0, result.err)
+    });
+    let moved = fixture.gantry().with_input("volume move app_data", b"");
+    assert!(moved.code == 0 && moved.err.contains("snapshots of application app do not move"), "{moved:?}");
+    let refused = fixture.compose(&["rollback", "--with-data", "--yes"]).err;
+    assert!(refused.contains("has moved to another node"), "{refused}");
 }
 
 fn expiry(fixture: &Fixture) {
     fixture.nodes.move_to_disks("600M");
     fixture.nodes.import_quick_to_stop(1);
     fixture.write("sqlite", "");
-    (1..=6).for_each(|version| up(fixture, &file(version)));
+    (1..=5).for_each(|version| up(fixture, &file(version)));
+    assert_eq!(fixture.try_up(&file(5), &["--snapshot", "--force-recreate"]).code, 0);
+    let listed = fixture.compose(&["releases", "--format", "{{.Number}}:{{.Snapshot}}"]).out;
+    assert!(listed.starts_with("6:\n5:20") && listed.contains("2:unavailable\n1:unavailable"), "{listed}");
     assert_eq!(snapshots(fixture), 3);
     let refused = fixture.compose(&["rollback", "--with-data", "--yes", "1"]).err;
     assert!(refused.contains("has expired"), "{refused}");

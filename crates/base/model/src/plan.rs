@@ -70,6 +70,18 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Returns the ID of the backup that the plan takes, if it takes one.
+    pub fn backup_id(&self) -> Option<&String> {
+        self.steps.iter().find_map(|step| match &step.action {
+            Action::Execute(
+                OperationKind::Backup(BackupSource { id, .. })
+                | OperationKind::BackupSnapshot(id)
+                | OperationKind::BackupFiles(id),
+            ) => Some(id),
+            _ => None,
+        })
+    }
+
     /// Returns the index of the first step that is not done.
     pub fn current(&self) -> Option<usize> {
         self.steps.iter().position(|step| step.state == StepState::Pending)
@@ -392,12 +404,26 @@ pub struct Operation {
     /// The sources of the bind mounts that the operation works on, besides the volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_paths: Vec<String>,
+    /// Whether it is a part of a recovery, which leaves the mounts that a backup lacks as they are.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_recovery: bool,
     /// Additional environment variables of a command, as `KEY=VALUE`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
     /// The service's backup repository. Set only in the node's assignment, never in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<Repository>,
+}
+
+/// What an operation reports to the managers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationOutput {
+    /// A part of a backup has this size.
+    SavedBytes(u64),
+    /// The repository has backups of another origin.
+    OtherOrigin,
+    /// The volumes were copied aside before a dump was loaded. This is reported even if the load fails.
+    CopiedAside,
 }
 
 /// A user's request to start or control a plan.

@@ -499,9 +499,9 @@ pub struct TaskContainerStatus {
     /// The role that a member's health check reports, such as `primary`.
     #[serde(rename = "GantryRole", skip_serializing_if = "String::is_empty")]
     pub role: String,
-    /// What a step of a plan has counted: the bytes of a backup, or the backups that it has found.
-    #[serde(rename = "GantryCount", skip_serializing_if = "Option::is_none")]
-    pub count: Option<u64>,
+    /// What a step of a plan has reported.
+    #[serde(rename = "GantryOutput", skip_serializing_if = "Option::is_none")]
+    pub output: Option<crate::plan::OperationOutput>,
 }
 
 impl TaskContainerStatus {

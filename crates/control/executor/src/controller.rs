@@ -534,7 +534,7 @@ impl Controller {
     }
 }
 
-fn is_unhealthy(view: &ContainerView) -> bool {
+pub(crate) fn is_unhealthy(view: &ContainerView) -> bool {
     // A paused container is reported as unhealthy even though its health check is not running.
     view.state.status == ContainerStatus::Running
         && view.state.health.as_ref().is_some_and(|health| health.status == HealthStatus::Unhealthy)
@@ -542,8 +542,13 @@ fn is_unhealthy(view: &ContainerView) -> bool {
 
 /// Builds the failure for an unhealthy container, including the last health check output.
 fn unhealthy(view: &ContainerView) -> Failure {
+    Failure::Unhealthy { output: last_check_output(view) }
+}
+
+/// Returns the output of a container's latest health check.
+pub(crate) fn last_check_output(view: &ContainerView) -> String {
     let last = view.state.health.as_ref().and_then(|health| health.log.last());
-    Failure::Unhealthy { output: last.map(|check| check.output.trim().to_owned()).unwrap_or_default() }
+    last.map(|check| check.output.trim().to_owned()).unwrap_or_default()
 }
 
 /// Returns the error for a container that exited unexpectedly.
@@ -736,7 +741,7 @@ impl TaskController for Controller {
             hostname: view.spec.hostname.clone(),
             volumes: self.volumes(&view).await,
             role: self.role(&view).to_owned(),
-            count: None,
+            output: None,
         })
     }
 }

@@ -4,6 +4,7 @@ mod host_path;
 mod snapshot;
 mod verify;
 
+use crate::container::LABEL_SERVICE_ID;
 use crate::find;
 use crate::hooks::OUTPUT_TAIL_BYTES;
 use crate::restic::VOLUME_TAG;
@@ -17,7 +18,7 @@ use gantry_model::backup::{BackupRef, DUMP, FILES, replica_source};
 use gantry_model::container::{ContainerStatus, check_volume_name, clean_path};
 use gantry_model::digest::Digest;
 use gantry_model::id::ExecId;
-use gantry_model::plan::{BackupSource, Operation, OperationKind};
+use gantry_model::plan::{BackupSource, Operation, OperationKind, OperationOutput};
 use gantry_model::task::TaskContainerStatus;
 use gantry_model::task_volume::is_data_path;
 use gantry_resources::application::LABEL_STACK;
@@ -56,8 +57,10 @@ enum StepError {
     NoVolumes,
     #[error("container {container} is writing to {data}. Stop it first")]
     Written { data: String, container: String },
-    #[error("cannot replace {path}: it is mounted. First stop container {container}")]
-    Mounted { path: String, container: String },
+    #[error("cannot replace {data}: it is mounted. First stop container {container}")]
+    Mounted { data: String, container: String },
+    #[error("{0}, which had the data that was set aside, has been removed")]
+    AsideRemoved(String),
     #[error("failed to {operation} {path}")]
     HostPath { operation: &'static str, path: String, source: io::Error },
     #[error("the bind mount {path} contains {inner}. Leave it out with backup.exclude-binds")]
@@ -105,8 +108,7 @@ pub(crate) struct OperationController {
     operation: Operation,
     /// Held while a copy is created, which continues even if the operation is canceled.
     creating: Arc<tokio::sync::Mutex<()>>,
-    /// What the operation has counted, once it has succeeded.
-    count: OnceLock<u64>,
+    output: OnceLock<OperationOutput>,
 }
 
 /// A command in a container. It is killed when it is dropped.
@@ -151,11 +153,12 @@ impl Process<'_> {
 
 impl OperationController {
     pub fn new(engine: Engine, context: TaskContext, operation: Operation) -> Self {
-        Self { engine, context, operation, creating: Arc::default(), count: OnceLock::new() }
+        Self { engine, context, operation, creating: Arc::default(), output: OnceLock::new() }
     }
 
     async fn run(&self) -> Result<()> {
-        let report = |count: u64| _ = self.count.set(count);
+        let report = |output: OperationOutput| _ = self.output.set(output);
+        let report_size = |bytes: u64| report(OperationOutput::SavedBytes(bytes));
         match &self.operation.kind {
             OperationKind::Run(command) => self.run_command(&self.container()?, &[command]).await,
             // A job has the controller of an ordinary task.
@@ -169,29 +172,30 @@ impl OperationController {
             OperationKind::FindBackups => {
                 let restic = self.restic()?;
                 let is_foreign = |it: &Snapshot| it.backup().is_some() && it.origin() != restic.0.origin;
-                report(restic.snapshots().await?.into_iter().filter(is_foreign).count() as u64);
+                if restic.snapshots().await?.iter().any(is_foreign) {
+                    report(OperationOutput::OtherOrigin);
+                }
                 Ok(())
             }
             OperationKind::Preload => self.back_up_volumes(None, false).await.map(drop),
-            OperationKind::BackupSnapshot(id) => self.back_up_volumes(Some(id), true).await.map(report),
+            OperationKind::BackupSnapshot(id) => self.back_up_volumes(Some(id), true).await.map(report_size),
             OperationKind::Backup(BackupSource { id, command: None }) => {
-                self.back_up_volumes(Some(id), false).await.map(report)
+                self.back_up_volumes(Some(id), false).await.map(report_size)
             }
             OperationKind::Backup(BackupSource { id, command: Some(command) }) => {
-                self.back_up_dump(id, command).await.map(report)
+                self.back_up_dump(id, command).await.map(report_size)
             }
             OperationKind::BackupFiles(id) => {
                 let (restic, mounts) = (self.restic()?, self.bind_mounts()?);
                 restic.open().await?;
-                self.back_up(&mounts, FILES, Some(id), false).await.map(report)
+                self.back_up(&mounts, FILES, Some(id), false).await.map(report_size)
             }
             OperationKind::RestoreFiles(backup) => {
                 let (mut mounts, id) = (self.bind_mounts()?, self.context.task.id.as_str());
                 mounts.retain(|mount| HostPath::resolve(&mount.source).is_ok_and(|path| path.is_vacant()));
                 if !mounts.is_empty() {
-                    let is_held = self.is_held()?;
-                    let added = match self.download(backup, FILES.to_owned(), &mounts, id, is_held).await {
-                        Err(StepError::NoBackup { .. }) if is_held => mounts.clone(),
+                    let added = match self.download(backup, FILES.to_owned(), &mounts, id).await {
+                        Err(StepError::NoBackup { .. }) if self.operation.is_recovery => mounts.clone(),
                         added => added?,
                     };
                     mounts.retain(|mount| added.iter().all(|it| it.destination != mount.destination));
@@ -214,17 +218,22 @@ impl OperationController {
             }
             OperationKind::Check(part, parts) => Ok(self.restic()?.check_data(*part, *parts).await?),
             OperationKind::Download(backup, restore) => {
-                let replica = replica_source(self.context.task.slot);
-                for added in
-                    self.download(backup, replica, &self.data().await?, restore, self.is_held()?).await?
-                {
+                let (data, task) = (self.data().await?, &self.context.task);
+                self.check_unmounted(&data, |it| {
+                    it.spec
+                        .program
+                        .labels
+                        .get(LABEL_SERVICE_ID)
+                        .is_some_and(|id| id == task.service_id.as_str())
+                })?;
+                for added in self.download(backup, replica_source(task.slot), &data, restore).await? {
                     self.stage_current(&added, restore).await?;
                 }
                 Ok(())
             }
             OperationKind::Swap(restore) => {
                 let data = self.data().await?;
-                self.check_unmounted(&data)?;
+                self.check_unmounted(&data, |_| false)?;
                 for volume in data.iter().filter(|mount| !is_bind(mount)) {
                     // A rollback can be undone only if it has set every volume aside.
                     let swapped =
@@ -238,7 +247,7 @@ impl OperationController {
                 let is_swapped = |it: &&MountPoint| {
                     HostPath::resolve(&it.source).is_ok_and(|it| it.aside(restore).exists())
                 };
-                self.check_unmounted(&Vec::from_iter(data.iter().filter(is_swapped).cloned()))?;
+                self.check_unmounted(&Vec::from_iter(data.iter().filter(is_swapped).cloned()), |_| false)?;
                 for volume in data.iter().filter(|mount| !is_bind(mount)) {
                     self.engine.volumes.revert(&volume.name, restore).await?;
                 }
@@ -252,7 +261,9 @@ impl OperationController {
             }
             OperationKind::Load { backup, command, restore } => {
                 let dump = self.download_dump(backup).await?;
-                report(self.copy_aside(&dump, restore).await?.into());
+                if self.copy_aside(&dump, restore).await? {
+                    report(OperationOutput::CopiedAside);
+                }
                 self.load(&self.container()?, dump, command).await
             }
             OperationKind::TakeSnapshot { application, id, keep } => {
@@ -458,20 +469,20 @@ impl OperationController {
         result
     }
 
-    /// Fails if a container has mounted one of the host paths in `data`, and would keep its previous data.
-    /// The engine checks that for volumes.
-    fn check_unmounted(&self, data: &[MountPoint]) -> Result<()> {
+    /// Fails if a container has mounted a part of `data`, and would keep the previous data after a swap.
+    /// `will_stop` accepts the containers that are stopped before then.
+    fn check_unmounted(&self, data: &[MountPoint], will_stop: impl Fn(&ContainerView) -> bool) -> Result<()> {
         let real = |mount: &MountPoint| is_bind(mount).then(|| std::fs::canonicalize(&mount.source).ok())?;
-        for path in data.iter().filter_map(real) {
-            let has_it = |container: &ContainerView| {
-                container.state.alive()
-                    && container.mounts.iter().filter_map(real).any(|it| it.starts_with(&path))
+        let mut others = self.engine.containers.list();
+        others.retain(|container| container.state.alive() && !will_stop(container));
+        for own in data {
+            let path = real(own);
+            let is_part = |other: &MountPoint| match &path {
+                Some(path) => real(other).is_some_and(|it| it.starts_with(path)),
+                None => !is_bind(own) && other.name == own.name,
             };
-            if let Some(container) = self.engine.containers.list().into_iter().find(has_it) {
-                return Err(StepError::Mounted {
-                    path: path.display().to_string(),
-                    container: container.name,
-                });
+            if let Some(container) = others.iter().find(|it| it.mounts.iter().any(is_part)) {
+                return Err(StepError::Mounted { data: describe(own), container: container.name.clone() });
             }
         }
         Ok(())
@@ -503,20 +514,14 @@ impl OperationController {
         found.ok_or_else(|| StepError::NoBackup { id: id.clone(), subject, url: restic.0.url() })
     }
 
-    /// Returns whether the replica's container is kept from running, as in a recovery.
-    fn is_held(&self) -> Result<bool> {
-        Ok(!self.container()?.state.alive())
-    }
-
     /// Stages the data that the part `source` of a backup has for the mount points of `mounts`. Returns the
-    /// mounts that were added after the backup, which are an error without `allows_added`.
+    /// mounts that were added after the backup, which only a recovery allows.
     async fn download(
         &self,
         backup: &BackupRef,
         source: String,
         mounts: &[MountPoint],
         restore: &str,
-        allows_added: bool,
     ) -> Result<Vec<MountPoint>> {
         let restic = self.restic()?;
         if mounts.is_empty() {
@@ -533,7 +538,7 @@ impl OperationController {
         let added = Vec::from_iter(mounts.iter().filter(|mount| name_of(mount).is_none()).cloned());
         // Otherwise a mount point has changed, or the backup is of something else.
         let is_used = snapshot.hostname == FILES || mounts.len() - added.len() == snapshot.volumes().count();
-        if let Some(mount) = added.first().filter(|_| !(allows_added && is_used)) {
+        if let Some(mount) = added.first().filter(|_| !(self.operation.is_recovery && is_used)) {
             return Err(StepError::NoVolumeInBackup(mount.destination.clone()));
         }
         for (mount, name) in mounts.iter().filter_map(|mount| Some((mount, name_of(mount)?))) {
@@ -767,7 +772,7 @@ impl TaskController for OperationController {
     }
 
     async fn container(&self) -> Option<TaskContainerStatus> {
-        Some(TaskContainerStatus { count: Some(*self.count.get()?), ..TaskContainerStatus::default() })
+        Some(TaskContainerStatus { output: Some(*self.output.get()?), ..TaskContainerStatus::default() })
     }
 }
 

@@ -149,6 +149,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ),
     ("GET /gantry/removals/{name}", Any(Read, Kind::Service)),
     ("POST /gantry/settled", Any(Read, Kind::Service)),
+    ("GET /gantry/applications/{name}/snapshots", Any(Read, Kind::Service)),
     ("GET /gantry/applications/{name}/releases/{number}/files", Any(Read, Kind::Service)),
     ("GET /gantry/applications/{name} /gantry/applications/{name}/secret-key", Any(Read, Kind::Service)),
     (

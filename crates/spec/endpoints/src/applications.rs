@@ -10,6 +10,7 @@ use gantry_resources::application::api::{
 use gantry_resources::application::{ApplicationStatus, SecretKey};
 use gantry_resources::release::ReleaseFiles;
 use gantry_resources::removal::{RemovalProgress, RemovalRequest};
+use gantry_resources::snapshot::ReleaseData;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,12 @@ endpoints! {
         /// The name of the application.
         name: String,
     } -> 200 Json<SecretKey>;
+
+    /// Lists the releases of an application that have a snapshot of their data, oldest first.
+    ListReleaseData: GET "/gantry/applications/{name}/snapshots" {
+        /// The name of the application.
+        name: String,
+    } -> 200 Json<Vec<ReleaseData>>;
 
     /// Returns the Compose file and the build log of a release. Requires the permission to update the
     /// application.

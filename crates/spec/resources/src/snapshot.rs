@@ -31,3 +31,18 @@ pub struct NodeData {
     /// The sources of the bind mounts. None is inside another.
     pub host_paths: Vec<String>,
 }
+
+/// The data that a release had when the next one replaced it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct ReleaseData {
+    /// The number of the release.
+    pub release: u64,
+    /// The ID in the names of the copies.
+    #[serde(rename = "SnapshotID")]
+    pub snapshot_id: String,
+    /// When the snapshot was complete.
+    pub taken_at: Time,
+    /// Why no rollback can return to it now. Empty if one can.
+    pub error: String,
+}

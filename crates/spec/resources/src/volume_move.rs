@@ -40,6 +40,8 @@ pub struct VolumeMoveStatus {
     pub volumes: Vec<MovedVolume>,
     /// The names of the services and jobs that move with the volumes.
     pub services: Vec<String>,
+    /// The applications whose snapshots are deleted after the move.
+    pub snapshots: Vec<String>,
     /// Bytes processed in the current copy pass.
     pub copied_bytes: u64,
     /// Total bytes to process in the current copy pass.

@@ -14,7 +14,7 @@ use gantry_endpoints::plans::{
     ConfirmBackups, InitBackups, ListBackupCoverage, ListBackups, RestoreBackup, VerifyBackup,
 };
 use gantry_endpoints::resources::PutResource;
-use gantry_model::backup::{BackupCoverage, BackupHealth, BackupView};
+use gantry_model::backup::{BackupCoverage, BackupView};
 use gantry_model::digest::Digest;
 use gantry_model::time::Time;
 use gantry_resources::backup_config::{BackupConfig, NAME, VARIABLES};
@@ -137,13 +137,9 @@ impl Backup {
             Self::Init(arguments) => init(arguments, context).await,
             Self::Create { detach, service } => {
                 plan::start(&service, "backup", detach, context).await?;
-                let all =
-                    if detach { Vec::new() } else { context.client.call(ListBackupCoverage {}).await? };
-                let is_meant = |it: &BackupCoverage| {
-                    it.service == service || it.service_id.as_str().starts_with(&service)
-                };
-                if all.iter().any(|it| is_meant(it) && it.status == BackupHealth::Shrunk) {
-                    eprintln!("WARNING: the backup is much smaller than earlier ones. See `gantry alert ls`");
+                if !detach && let Some(id) = plan::fetch(&service, "backup", context).await?.plan.backup_id()
+                {
+                    table::line(&format!("Created backup {id}"));
                 }
                 Ok(())
             }

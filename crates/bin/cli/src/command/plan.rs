@@ -107,7 +107,8 @@ pub async fn start(service: &str, name: &str, detach: bool, context: &Context) -
     follow(service, name, detach, context).await
 }
 
-async fn fetch(service: &str, name: &str, context: &Context) -> Result<PlanView> {
+/// Returns the latest run of a plan.
+pub async fn fetch(service: &str, name: &str, context: &Context) -> Result<PlanView> {
     let views = context.client.call(ListServicePlans { id: service.to_owned() }).await?;
     let found = views.into_iter().find(|view| view.plan.name == name);
     found.ok_or_else(|| Error::invalid(format!("service {service} has no plan {name}. See `gantry plan ls`")))

@@ -8,7 +8,7 @@ use super::{
     OperationController, RESERVED_BYTES, Result, StepError, copy_pass, free_space, is_bind, is_part_of,
     path_error, preload, stage_path, while_space_remains,
 };
-use gantry_engine::{Filters, MountPoint, Replacement};
+use gantry_engine::{ContainerView, Filters, MountPoint, Replacement};
 use gantry_model::task_volume::{
     FILESYSTEM_OPTION, SNAPSHOT_LABEL, SNAPSHOT_SOURCE_LABEL, aside_name, copied_labels, snapshot_id,
     snapshot_name,
@@ -177,7 +177,9 @@ impl OperationController {
         restore: &str,
     ) -> Result<()> {
         let (data, store) = (self.data().await?, &self.engine.volumes);
-        self.check_writers(&data, |container| is_part_of(container, Some(application)))?;
+        let is_own = |container: &ContainerView| is_part_of(container, Some(application));
+        self.check_writers(&data, is_own)?;
+        self.check_unmounted(&data, is_own)?;
         for mount in &data {
             let source = source_of(mount);
             let name = if is_set_aside { aside_name(source, id) } else { snapshot_name(source, id) };
@@ -189,6 +191,9 @@ impl OperationController {
                 }
                 None => HostPath::resolve(source).map_err(path_error("read", source))?.aside(id),
             };
+            if volume.is_none() && !from.exists() {
+                return Err(StepError::AsideRemoved(from.display().to_string()));
+            }
             let fill = async |to: &Path| {
                 copy(&from, to).await?;
                 // Otherwise the copy may lack files that were deleted meanwhile.

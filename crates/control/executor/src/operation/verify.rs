@@ -2,6 +2,7 @@
 
 use super::{OperationController, PIPEFAIL, Result, StepError, is_bind};
 use crate::container::{self, LABEL_TASK_ID};
+use crate::controller::{is_unhealthy, last_check_output};
 use crate::{find, init_containers};
 use gantry_engine::{ContainerView, CreateRequest, HealthStatus, MountPoint, RemoveOptions};
 use gantry_model::backup::replica_source;
@@ -43,8 +44,7 @@ impl OperationController {
                 };
                 let volumes = Vec::from_iter(copy.mounts.iter().filter_map(with_copy));
                 if !volumes.is_empty() {
-                    self.download(backup, replica_source(self.context.task.slot), &volumes, id, false)
-                        .await?;
+                    self.download(backup, replica_source(self.context.task.slot), &volumes, id).await?;
                 }
                 for volume in volumes {
                     self.engine.volumes.swap(&volume.name, id, false).await?;
@@ -98,12 +98,7 @@ impl OperationController {
             let output = init_containers::output(&self.engine, id).await;
             return Err(StepError::CopyExited { code: view.state.exit_code, output });
         }
-        match view.state.health.filter(|health| health.status == HealthStatus::Unhealthy) {
-            Some(health) => Err(StepError::CopyUnhealthy(
-                health.log.last().map(|check| check.output.trim().to_owned()).unwrap_or_default(),
-            )),
-            None => Ok(()),
-        }
+        if is_unhealthy(&view) { Err(StepError::CopyUnhealthy(last_check_output(&view))) } else { Ok(()) }
     }
 
     /// Removes the copy and its volumes, if there is one.

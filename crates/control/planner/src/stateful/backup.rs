@@ -52,6 +52,11 @@ pub(crate) fn latest(state: &State, service: &Service) -> Option<BackupRef> {
     Some(BackupRef { destination: NAME.to_owned(), repository: repository_path(&service.spec), origin, id })
 }
 
+/// Returns whether a service's latest backup is much smaller than earlier ones.
+pub(crate) fn has_shrunk(state: &State, service: &Service) -> bool {
+    history(state, service).and_then(BackupHistory::latest).is_some_and(|it| it.shrunk_from.is_some())
+}
+
 /// Changes a service's history, and creates it if necessary.
 pub(crate) fn edit(draft: &mut Draft<'_>, service: &Service, change: impl FnOnce(&mut BackupHistory)) {
     let name = repository_path(&service.spec);
@@ -155,6 +160,29 @@ pub(crate) fn records<'s>(state: &'s State, service: &Service) -> BTreeMap<Strin
     names.filter_map(with_record).filter(|(_, record)| !record.provisional).collect()
 }
 
+/// Describes the data that a service writes to and that no record of a local volume stands for, except for the
+/// host paths that `has_path` accepts.
+pub(crate) fn unrecorded(service: &Service, has_path: impl Fn(&str) -> bool) -> impl Iterator<Item = String> {
+    let mounts = service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data());
+    mounts.filter_map(move |mount| match mount.r#type.as_str() {
+        "bind" => {
+            Some(source_of(mount)).filter(|path| !has_path(path)).map(|path| format!("host path {path}"))
+        }
+        _ if mount.is_node_bound() && !service.spec.mode.is_by_node() => None,
+        _ => Some(format!("volume {}", mount.source)),
+    })
+}
+
+/// Returns the mounts that a service writes to, and that its backups with these settings leave out.
+pub(crate) fn omitted<'s>(service: &'s ServiceSpec, spec: &BackupSpec) -> impl Iterator<Item = &'s Mount> {
+    let data = || service.task_template.mounts().iter().filter(|it| it.is_writable_data());
+    let is_saved = move |mount: &Mount| {
+        let mut saved = data().filter(|it| mount.r#type == "bind" && has_bind_mount(service, Some(spec), it));
+        mount.is_node_bound() || saved.any(|it| is_below(&source_of(mount), &source_of(it)))
+    };
+    data().filter(move |mount| spec.command.is_none() && !is_saved(mount))
+}
+
 /// Returns the data of a service that is in the backups of none of `saved`.
 pub(crate) fn missing(state: &State, service: &Service, saved: &[&Service]) -> Vec<String> {
     let (mut volumes, mut paths) = (BTreeSet::new(), Vec::new());
@@ -174,14 +202,7 @@ pub(crate) fn missing(state: &State, service: &Service, saved: &[&Service]) -> V
         |name: &String| Volume::host_path(name).map_or(volumes.contains(name), |it| has_path(&it.path));
     let recorded = records(state, service).into_keys().filter(|name| !is_covered(name));
     // A second writer would destroy data on shared storage, so that counts too.
-    let unrecorded = service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data());
-    let unrecorded = unrecorded.filter_map(|mount| match mount.r#type.as_str() {
-        "bind" => {
-            Some(source_of(mount)).filter(|path| !has_path(path)).map(|path| format!("host path {path}"))
-        }
-        _ if mount.is_node_bound() && !service.spec.mode.is_by_node() => None,
-        _ => Some(format!("volume {}", mount.source)),
-    });
+    let unrecorded = unrecorded(service, has_path);
     Vec::from_iter(BTreeSet::from_iter(recorded.map(|name| Volume::describe(&name)).chain(unrecorded)))
 }
 
@@ -284,8 +305,7 @@ pub(crate) fn confirm(
     }
     let is_paused = pause_reason(state, service).is_some();
     let stored = state.resources().get::<BackupHistory>(&repository_path(&service.spec));
-    let has_shrunk = |history: &BackupHistory| history.latest().is_some_and(|it| it.shrunk_from.is_some());
-    let Some(stored) = stored.filter(|it| is_paused || has_shrunk(it.spec)) else {
+    let Some(stored) = stored.filter(|_| is_paused || has_shrunk(state, service)) else {
         return Err(ValidationError::Precondition(format!(
             "there is nothing to confirm: the backups of service {} are not paused and have not shrunk",
             service.spec.name
@@ -383,6 +403,28 @@ pub fn mark(state: &State, service: &Service, history: Option<&BackupHistory>, b
     }
 }
 
+/// Why [`choose`] has found no backup to restore.
+#[derive(Debug, thiserror::Error)]
+pub enum ChoiceError {
+    /// The repository has none.
+    #[error("there is no backup")]
+    Empty,
+    /// None has this ID.
+    #[error("there is no backup {0}")]
+    NotFound(String),
+    /// Those that match have these origins.
+    #[error("the backups have several origins: {}", .0.join(", "))]
+    SeveralOrigins(Vec<String>),
+    /// The latest one, which has this ID, has shrunk.
+    #[error("the latest backup, {0}, is much smaller than earlier ones")]
+    Shrunk(String),
+    /// None that matches has all parts.
+    #[error(
+        "the backup lacks some of the replicas, or was made with the other method: a dump instead of volumes, or the reverse"
+    )]
+    Incomplete,
+}
+
 /// Chooses the backup to restore among those that [`mark`] has marked.
 ///
 /// # Errors
@@ -393,8 +435,7 @@ pub fn choose(
     history: Option<&BackupHistory>,
     id: Option<&str>,
     origin: Option<&str>,
-) -> Result<BackupView, ValidationError> {
-    let refuse = |reason: String| Err(ValidationError::Precondition(reason));
+) -> Result<BackupView, ChoiceError> {
     backups.retain(|it| id.is_none_or(|id| it.id == id) && origin.is_none_or(|origin| it.origin == origin));
     if backups.iter().any(|backup| backup.is_current) {
         // A backup that has failed may have all of its parts, and yet lack files.
@@ -404,37 +445,29 @@ pub fn choose(
         let is_good = |backup: &BackupView| !backup.is_unknown && !failed.contains(&backup.id);
         backups.retain(|backup| backup.is_current && (id.is_some() || is_good(backup)));
     }
-    let origins = Vec::from_iter(BTreeSet::from_iter(backups.iter().map(|it| it.origin.as_str())));
+    let origins = BTreeSet::from_iter(backups.iter().map(|it| it.origin.clone()));
     if origins.len() > 1 {
-        return refuse(format!(
-            "the backups have several origins. Choose one with --origin: {}",
-            origins.join(", ")
-        ));
+        return Err(ChoiceError::SeveralOrigins(Vec::from_iter(origins)));
     }
     let shrunk =
         history.and_then(BackupHistory::latest).filter(|it| it.shrunk_from.is_some() && id.is_none());
     match (backups.iter().rfind(|backup| backup.complete), id) {
-        (Some(backup), _) if backup.is_current && shrunk.is_some() => refuse(format!(
-            "the latest backup, {}, is much smaller than earlier ones. Name the backup to restore",
-            backup.id
-        )),
+        (Some(backup), _) if backup.is_current && shrunk.is_some() => {
+            Err(ChoiceError::Shrunk(backup.id.clone()))
+        }
         (Some(backup), _) => Ok(backup.clone()),
-        (None, Some(id)) if backups.is_empty() => refuse(format!("there is no backup {id}")),
-        (None, None) if backups.is_empty() => refuse("there is no backup".to_owned()),
-        (None, _) => refuse(
-            "the backup lacks some of the replicas, or was made with the other method: a dump instead of \
-             volumes, or the reverse"
-                .to_owned(),
-        ),
+        (None, Some(id)) if backups.is_empty() => Err(ChoiceError::NotFound(id.to_owned())),
+        (None, None) if backups.is_empty() => Err(ChoiceError::Empty),
+        (None, _) => Err(ChoiceError::Incomplete),
     }
 }
 
 /// Returns the state of a service's backups, or `None` if it has neither data nor backups.
 pub fn coverage(state: &State, service: &Service) -> Option<BackupCoverage> {
     let (spec, history) = (settings(state, service), history(state, service));
-    let data = Vec::from_iter(service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data()));
-    let paths = host_paths(state, service);
-    if spec.is_none() && data.is_empty() && service.anonymous_volumes.is_empty() && paths.files.is_empty() {
+    let has_data = service.spec.task_template.mounts().iter().any(Mount::is_writable_data)
+        || !service.anonymous_volumes.is_empty();
+    if spec.is_none() && !has_data && host_paths(state, service).files.is_empty() {
         return None;
     }
     let latest = history.and_then(BackupHistory::latest);
@@ -455,10 +488,7 @@ pub fn coverage(state: &State, service: &Service) -> Option<BackupCoverage> {
         Some(latest) if latest.shrunk_from.is_some() => BackupHealth::Shrunk,
         Some(_) => BackupHealth::Ok,
     };
-    let is_omitted = |mount: &&Mount| {
-        let is_saved = mount.r#type == "bind" && paths.data.iter().any(|it| is_below(&source_of(mount), it));
-        spec.is_some_and(|it| it.command.is_none()) && !mount.is_node_bound() && !is_saved
-    };
+    let omitted = spec.into_iter().flat_map(|spec| omitted(&service.spec, spec));
     Some(BackupCoverage {
         service_id: service.id.clone(),
         service: service.spec.name.clone(),
@@ -467,6 +497,6 @@ pub fn coverage(state: &State, service: &Service) -> Option<BackupCoverage> {
         bytes: latest.map_or(0, |backup| backup.bytes),
         checked_at: service.plan(CHECK).and_then(|plan| plan.succeeded_at),
         verified_at: latest.and(service.plan(VERIFY)).and_then(|plan| plan.succeeded_at),
-        omitted: data.into_iter().filter(is_omitted).map(|mount| mount.source.clone()).collect(),
+        omitted: omitted.map(|mount| mount.source.clone()).collect(),
     })
 }

@@ -75,11 +75,12 @@ pub fn repository<'s>(state: &'s State, service: &Service) -> (String, Option<&'
 fn choose(
     state: &State,
     service: &Service,
+    history: Option<&BackupHistory>,
     mut backups: Vec<BackupView>,
     id: Option<&String>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<BackupView>> {
-    let (name, history) = (&service.spec.name, repository(state, service).1);
+    let name = &service.spec.name;
     backup::mark(state, service, history, &mut backups);
     // A recovered service has no backup of its new origin at first.
     let parent = history.filter(|it| it.latest().is_none() && id.is_none()).and_then(|it| it.parent.as_ref());
@@ -101,8 +102,6 @@ fn choose(
             Err(ValidationError::Precondition(format!("service {name}: {reason}")))
         }
         Err(reason) => {
-            // What follows the first sentence is a remedy for `gantry backup restore`.
-            let reason = reason.to_string().split(". ").next().unwrap_or_default().to_owned();
             warnings.push(format!(
                 "service {name} gets no backup: {reason}. To choose one, use --backup {name}=ID"
             ));
@@ -141,11 +140,12 @@ fn assign(
         let Some((service, item)) = state.service_named(&name).zip(status.services.get_mut(&name)) else {
             continue;
         };
-        let Some(found) = choose(state, service, all.clone(), chosen.get(&name), &mut status.warnings)?
+        let (repository, history) = repository(state, service);
+        let Some(found) =
+            choose(state, service, history, all.clone(), chosen.get(&name), &mut status.warnings)?
         else {
             continue;
         };
-        let (repository, history) = repository(state, service);
         let recorded = history.into_iter().flat_map(|history| &history.backups);
         item.bytes = recorded.filter(|it| it.id == found.id).map(|it| it.bytes).max().unwrap_or_default();
         item.backed_up_at = Some(found.time);
@@ -172,7 +172,7 @@ fn assign(
 }
 
 /// Plans the recovery of the cluster whose state was backed up as `state`. `chosen` has the IDs of the
-/// backups that a user has asked for, by service name.
+/// backups that a user has asked for, by service name, and `hostname` is that of the recovering node.
 ///
 /// # Errors
 ///
@@ -181,7 +181,10 @@ pub fn prepare(
     state: &State,
     backups: Repositories,
     chosen: &BTreeMap<String, String>,
+    hostname: &str,
 ) -> Result<RecoveryStatus> {
+    let is_met =
+        |constraint: &str| constraint.split_once("==").is_some_and(|(_, value)| value.trim() == hostname);
     let (mut status, mut with_data) = (RecoveryStatus::default(), BTreeSet::new());
     for service in state.services().sorted() {
         let (name, spec) = (&service.spec.name, &service.spec);
@@ -192,8 +195,9 @@ pub fn prepare(
         };
         status.services.insert(name.clone(), item);
         let constraints = spec.task_template.placement.constraints.iter();
-        let naming = constraints
-            .filter(|it| ["node.id", "node.hostname"].iter().any(|key| it.trim().starts_with(key)));
+        let naming = constraints.filter(|it| {
+            ["node.id", "node.hostname"].iter().any(|key| it.trim().starts_with(key)) && !is_met(it)
+        });
         status
             .warnings
             .extend(naming.map(|it| format!("service {name} runs only on a node that meets {it}")));

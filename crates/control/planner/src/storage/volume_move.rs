@@ -165,8 +165,14 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
         check(target)?;
         target.id.clone()
     };
+    let snapshots = crate::application::snapshot::applications_with(
+        state,
+        source,
+        volumes.iter().map(|it| it.name.as_str()),
+    );
     Ok(VolumeMoveStatus {
         id,
+        snapshots: Vec::from_iter(snapshots),
         phase: MovePhase::Copying,
         source: source.id.clone(),
         target,

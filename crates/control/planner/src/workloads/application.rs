@@ -95,7 +95,7 @@ pub fn is_up_to_date(state: &State, stored: &ServiceSpec, wanted: &ServiceSpec) 
 
 /// Returns whether a deployment must start an unchanged service because a container exited or was stopped.
 pub fn needs_start(state: &State, service: &Service) -> bool {
-    service_state::ServiceState::new(state, service, false).needs_start()
+    service_state::ServiceState::new(state, service, false, false).needs_start()
 }
 
 /// Returns an application's secret key, or an empty key if it has none.

@@ -5,19 +5,23 @@ use super::settings::{missing, state};
 use crate::daemon::Shared;
 use crate::routing::Routes;
 use gantry_auth::{Principal, admission};
-use gantry_endpoints::applications::{CancelDeployment, GetReleaseFiles, GetSecretKey, InspectApplication};
+use gantry_endpoints::applications::{
+    CancelDeployment, GetReleaseFiles, GetSecretKey, InspectApplication, ListReleaseData,
+};
 use gantry_http_server::ApiError;
 use gantry_planner::application;
 use gantry_rbac::{Kind, Verb};
 use gantry_resources::Resource;
 use gantry_resources::application::{Application, ApplicationStatus, SecretKey};
 use gantry_resources::release::ReleaseFiles;
+use gantry_resources::snapshot::ReleaseData;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(inspect)
         .endpoint(secret_key)
         .endpoint(release_files)
+        .endpoint(release_data)
         .endpoint(deploy::check)
         .endpoint(deploy::submit)
         .endpoint(operations::roll_back)
@@ -67,6 +71,18 @@ async fn release_files(
         release.ok_or_else(|| ApiError::not_found(format!("application {name} has no release {number}")))?;
     admission::application::require_release(&principal, &state, &name, release.spec.number)?;
     Ok(release.spec.files.clone())
+}
+
+async fn release_data(
+    daemon: Shared,
+    principal: Principal,
+    ListReleaseData { name }: ListReleaseData,
+) -> Result<Vec<ReleaseData>, ApiError> {
+    let state = state(&daemon).await?;
+    admission::application::require(&principal, &state, &name, Verb::Read)?;
+    let mut all = application::snapshot::list(&state, &name);
+    all.retain(|it| admission::application::require_release(&principal, &state, &name, it.release).is_ok());
+    Ok(all)
 }
 
 /// Cancels the running deployment, if there is one.

@@ -18,6 +18,7 @@ use gantry_model::error::chain;
 use gantry_model::member::MemberView;
 use gantry_model::plan::{PlanCommand, PlanRequest, PlanView};
 use gantry_model::service::Service;
+use gantry_planner::backup::ChoiceError;
 use gantry_planner::{State, backup, find, member, plans};
 use gantry_resources::backup_config::{self, BackupConfig, is_repository_path, repository_path};
 use gantry_resources::backup_history::BackupHistory;
@@ -113,12 +114,35 @@ async fn backups(
     PinnedId(id): PinnedId,
     ListBackups { from, destination, .. }: ListBackups,
 ) -> Result<Vec<BackupView>, ApiError> {
-    if from.is_some() || destination.is_some() {
+    let is_other = from.is_some() || destination.is_some();
+    if is_other {
         principal.require_all()?;
     }
     let state = daemon.cluster.state().await?;
     let service = find::service(&state, &id).map_err(refused)?;
-    Source::find(&state, &service, from, destination)?.list(&state, &service).await
+    let source = Source::find(&state, &service, from, destination)?;
+    let all = source.list(&state, &service).await?;
+    // The path may be mistyped.
+    if is_other && all.is_empty() {
+        return Err(ApiError::not_found(format!(
+            "{} has no backups. {}",
+            source.restic.0.url(),
+            repositories(&state)
+        )));
+    }
+    Ok(all)
+}
+
+/// Names the repositories that this cluster has backed up to. Only an administrator may see the text.
+fn repositories(state: &State) -> String {
+    let all = state.resources().all::<BackupHistory>();
+    match Vec::from_iter(all.map(|it| it.metadata.name.as_str())).as_slice() {
+        [] => "A repository is a directory of the destination, such as applications/shop/shop_db".to_owned(),
+        all if all.len() > 10 => {
+            "`gantry resource ls backup-history` lists this cluster's repositories".to_owned()
+        }
+        all => format!("This cluster's repositories are {}", all.join(", ")),
+    }
 }
 
 /// A repository to restore a service from.
@@ -144,11 +168,14 @@ impl<'s> Source<'s> {
         let path = match from {
             None => repository_path(&service.spec),
             Some(path) if is_repository_path(&path) => path,
-            Some(name) => state.service_named(&name).map(|other| repository_path(&other.spec)).ok_or_else(|| {
-                ApiError::not_found(format!(
-                    "{name} is neither a service nor a repository, such as applications/shop/shop_db or services/db"
-                ))
-            })?,
+            Some(name) => {
+                state.service_named(&name).map(|other| repository_path(&other.spec)).ok_or_else(|| {
+                    ApiError::not_found(format!(
+                        "{name} is neither a service nor a repository. {}",
+                        repositories(state)
+                    ))
+                })?
+            }
         };
         let destination = destination.unwrap_or_else(|| backup_config::NAME.to_owned());
         let config = state.resources().get::<BackupConfig>(&destination).ok_or_else(|| {
@@ -181,9 +208,14 @@ impl<'s> Source<'s> {
         let all = self.list(state, service).await?;
         let chosen =
             backup::choose(all, self.history, id.as_deref(), origin.as_deref()).map_err(|reason| {
-                let url = self.restic.0.url();
+                let remedy = match reason {
+                    ChoiceError::SeveralOrigins(_) => "Choose one with --origin",
+                    ChoiceError::Shrunk(_) => "Name the backup to restore. See `gantry backup ls`",
+                    _ => "See `gantry backup ls`",
+                };
                 ApiError::conflict(format!(
-                    "cannot choose a backup in {url}: {reason}. See `gantry backup ls`"
+                    "cannot choose a backup in {}: {reason}. {remedy}",
+                    self.restic.0.url()
                 ))
             })?;
         let (destination, repository) = (self.destination, self.restic.0.path);

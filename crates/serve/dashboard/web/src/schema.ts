@@ -6,6 +6,7 @@ export const PATHS = {
   InspectApplication: "/gantry/applications/{name}",
   GetReleaseFiles: "/gantry/applications/{name}/releases/{number}/files",
   GetSecretKey: "/gantry/applications/{name}/secret-key",
+  ListReleaseData: "/gantry/applications/{name}/snapshots",
   PullArtifact: "/gantry/artifacts",
   ReadAuditLog: "/gantry/audit",
   ListBackupCoverage: "/gantry/backups",
@@ -117,6 +118,7 @@ export interface Operations {
   InspectApplication: { parameters: { name: string; }; response: ApplicationStatus };
   GetReleaseFiles: { parameters: { name: string; number: string; }; response: ReleaseFiles };
   GetSecretKey: { parameters: { name: string; }; response: SecretKey };
+  ListReleaseData: { parameters: { name: string; }; response: Array<ReleaseData> };
   PullArtifact: { parameters: { name: string; }; response: Artifact };
   ReadAuditLog: { parameters: { since?: string; until?: string; limit?: number; filters?: string; local?: boolean; }; response: AuditPage };
   ListBackupCoverage: { parameters: {  }; response: Array<BackupCoverage> };
@@ -479,6 +481,7 @@ export type RecoveryResource = { Kind: "recovery"; Metadata: Metadata; Spec: Dis
 export type RecoveryStatus = { BackedUpAt: string | null; Files: Array<string>; Images: Record<string, RecoveredImage>; IsConfirmed: boolean; IsIdle: boolean; Nodes: Record<string, LostNode>; Services: Record<string, RecoveredService>; Source: string; Warnings: Array<string>; };
 export type RecreateInput = "if_needed" | "always" | "restart" | "never";
 export type RegistryInfo = { Address: string | null; Blobs: number; Directory: string; Reclaimable: BlobUsage; Repositories: Array<Repository>; Size: number; };
+export type ReleaseData = { Error: string; Release: number; SnapshotID: string; TakenAt: string; };
 export type ReleaseFiles = { BuildLog: string; Compose: ComposeFile | null; };
 export type ReleaseFilesInput = { BuildLog?: string; Compose?: ComposeFileInput | null; };
 export type ReleaseInput = { Dependencies?: Record<string, Record<string, DependencyInput>>; Faults?: Array<FaultSpecInput>; Files?: ReleaseFilesInput; Number?: number; Services?: Record<string, ServiceSpecInput>; Snapshot?: DataSnapshotInput | null; Source?: string; TrackedImages?: Array<string>; User?: string; };
@@ -584,7 +587,7 @@ export type VolumeInput = { ID?: string; NodeID: string; Provisional?: boolean; 
 export type VolumeInstance = { ID: string; NodeID: string; };
 export type VolumeMoveInput = { NodeID?: string; };
 export type VolumeMoveResource = { Kind: "volume-move"; Metadata: Metadata; Spec: VolumeMoveInput; Status: VolumeMoveStatus | null; };
-export type VolumeMoveStatus = { CopiedBytes: number; ID: string; Message: string; Phase: MovePhase; Records: Array<string>; Services: Array<string>; Source: string; Target: string; TotalBytes: number; Volumes: Array<MovedVolume>; };
+export type VolumeMoveStatus = { CopiedBytes: number; ID: string; Message: string; Phase: MovePhase; Records: Array<string>; Services: Array<string>; Snapshots: Array<string>; Source: string; Target: string; TotalBytes: number; Volumes: Array<MovedVolume>; };
 export type VolumeOptions = { DriverConfig?: DriverConfig | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumeOptionsInput = { DriverConfig?: DriverConfigInput | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumePublication = { GantryDriverNodeID: string; GantryTasks?: Array<string>; NodeID: string; PublishContext?: Record<string, string>; State: PublishState; };

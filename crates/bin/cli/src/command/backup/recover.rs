@@ -2,6 +2,7 @@
 
 use super::{ago, read_password, s3_variables};
 use crate::command::prompt;
+use crate::command::swarm::restore::Addresses;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -41,15 +42,8 @@ pub struct Arguments {
     /// Give the data and labels of an old node to a node that has joined
     #[arg(long, value_name = "OLD=NEW", value_parser = pair)]
     node: Vec<(String, String)>,
-    /// Advertised address (format: "<ip|interface>[:port]")
-    #[arg(long, default_value_t)]
-    advertise_addr: String,
-    /// Address or interface for data path traffic (format: "<ip|interface>")
-    #[arg(long, default_value_t)]
-    data_path_addr: String,
-    /// Listen address (format: "<ip|interface>[:port]")
-    #[arg(long, default_value = "0.0.0.0:2377")]
-    listen_addr: String,
+    #[command(flatten)]
+    addresses: Addresses,
     /// Only show the plan, or the progress of a recovery that has begun
     #[arg(long)]
     dry_run: bool,
@@ -108,9 +102,9 @@ async fn begin(arguments: &Arguments, context: &Context) -> Result<bool> {
         destination: BackupConfig { root, password, environment, ..BackupConfig::default() },
         cluster: arguments.cluster.clone(),
         backups: arguments.backup.iter().cloned().collect(),
-        listen_addr: arguments.listen_addr.clone(),
-        advertise_addr: arguments.advertise_addr.clone(),
-        data_path_addr: arguments.data_path_addr.clone(),
+        listen_addr: arguments.addresses.listen_addr.clone(),
+        advertise_addr: arguments.addresses.advertise_addr.clone(),
+        data_path_addr: arguments.addresses.data_path_addr.clone(),
         dry_run: arguments.dry_run || !arguments.force,
     };
     let plan = context.client.call(RecoverCluster { body: request.clone() }).await?;

@@ -8,6 +8,7 @@ use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_deploy::releases::{self, StoredRelease};
+use gantry_endpoints::applications::ListReleaseData;
 use gantry_resources::application::api::RollbackRequest;
 use gantry_resources::release::ReleaseState;
 use jiff::Timestamp;
@@ -37,6 +38,10 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
         ("REASON", "Reason"),
     ];
     let (mut list, releases) = (List::new(&columns, "Number"), releases::all(&name, context).await?);
+    let data = match releases.iter().any(|it| it.spec.snapshot.is_some()) {
+        true => context.client.call(ListReleaseData { name: name.clone() }).await?,
+        false => Vec::new(),
+    };
     let current = releases.iter().rposition(StoredRelease::has_succeeded);
     let replaced = match current {
         Some(index) => releases[index].replaced(&project::services(&name, context).await?).join(", "),
@@ -50,7 +55,11 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
             // The reason may include health check output.
             state => (state.as_str(), release.status.reason.replace(char::is_control, " ")),
         };
-        let snapshot = release.spec.snapshot.as_ref().filter(|it| it.taken_at.is_some());
+        let snapshot = match data.iter().find(|it| it.release == release.spec.number) {
+            Some(found) if found.error.is_empty() => found.snapshot_id.as_str(),
+            Some(_) => "unavailable",
+            None => "",
+        };
         list.push([
             ("Number", release.spec.number.to_string()),
             ("State", state.to_owned()),
@@ -61,7 +70,7 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
             ("User", release.spec.user.clone()),
             ("Source", release.spec.source.clone()),
             ("Services", release.changes(&releases[..index]).join(", ")),
-            ("Snapshot", snapshot.map(|it| it.id.clone()).unwrap_or_default()),
+            ("Snapshot", snapshot.to_owned()),
             ("Reason", reason),
         ]);
     }

@@ -28,18 +28,24 @@ pub struct Arguments {
     store: Option<String>,
     #[command(flatten)]
     access: Access,
-    /// Advertised address, if this node is not in the swarm (format: "<ip|interface>[:port]")
-    #[arg(long, default_value_t)]
-    advertise_addr: String,
-    /// Address or interface for data path traffic, if this node is not in the swarm (format:
-    /// "<ip|interface>")
-    #[arg(long, default_value_t)]
-    data_path_addr: String,
-    /// Listen address, if this node is not in the swarm (format: "<ip|interface>[:port]")
-    #[arg(long, default_value = "0.0.0.0:2377")]
-    listen_addr: String,
+    #[command(flatten)]
+    addresses: Addresses,
     #[command(flatten)]
     consent: Confirmation,
+}
+
+/// The addresses with which a node outside any cluster becomes the manager of a restored one.
+#[derive(Debug, Args)]
+pub struct Addresses {
+    /// Advertised address of the new manager (format: "<ip|interface>[:port]")
+    #[arg(long, default_value_t)]
+    pub advertise_addr: String,
+    /// Address or interface of the new manager for data path traffic (format: "<ip|interface>")
+    #[arg(long, default_value_t)]
+    pub data_path_addr: String,
+    /// Listen address of the new manager (format: "<ip|interface>[:port]")
+    #[arg(long, default_value = "0.0.0.0:2377")]
+    pub listen_addr: String,
 }
 
 /// Restores the cluster state from a backup or from etcd.
@@ -63,9 +69,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             key: key.clone(),
             from: from.clone(),
             store: store.clone(),
-            listen_addr: arguments.listen_addr.clone(),
-            advertise_addr: arguments.advertise_addr.clone(),
-            data_path_addr: arguments.data_path_addr.clone(),
+            listen_addr: arguments.addresses.listen_addr.clone(),
+            advertise_addr: arguments.addresses.advertise_addr.clone(),
+            data_path_addr: arguments.addresses.data_path_addr.clone(),
             dry_run
         });
         let body = [format!("{request}\n").as_bytes(), &backup].concat();

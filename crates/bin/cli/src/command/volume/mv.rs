@@ -147,6 +147,11 @@ async fn follow(volume: &str, context: &Context) -> Result<()> {
             status.services.join(", ")
         ));
     }
+    for name in &status.snapshots {
+        eprintln!(
+            "WARNING: the snapshots of application {name} do not move. They will be deleted, and `gantry rollback --with-data` cannot use them"
+        );
+    }
     let mut view = View::new(ProgressOutput::Stdout);
     loop {
         let text = match describe(status.phase) {

@@ -116,9 +116,7 @@ impl Cluster {
             Addresses::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)?;
         let Source { mut state, name: source, is_outdated } = read(&request, backup, &key).await?;
         let mut notes = vec![format!("{source} has {}.", summary(&state))];
-        drop_operations(&mut state)?;
-        let changes = gantry_planner::backup::after_recovery(&state, Timestamp::now());
-        apply(&mut state, &changes)?;
+        adapt_to_new_machine(&mut state)?;
         let from = request
             .from
             .as_ref()
@@ -164,11 +162,33 @@ impl Cluster {
         blocking(move || Backup::read(&backup, &key)).await.map(|backup| (backup.state, backup.made_at))
     }
 
+    /// Checks that this node can recover `state`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is in a cluster, or an address is invalid.
+    pub fn check_recovery(&self, state: &State, request: &RecoverRequest) -> Result<()> {
+        self.recovery_addresses(state, request).map(drop)
+    }
+
+    fn recovery_addresses(&self, state: &State, request: &RecoverRequest) -> Result<Addresses> {
+        if !matches!(self.membership(), Membership::Outside) {
+            return Err(Error::precondition(
+                "this node is already in a cluster. Recover on a new machine, or run `gantry swarm leave --force` \
+                 first, which removes this node's services",
+            ));
+        }
+        match state.nodes().len() == 1 && request.advertise_addr.is_empty() {
+            true => Ok(Addresses::single_node()),
+            false => Addresses::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr),
+        }
+    }
+
     /// Makes this node the only node of a cluster that recovers `state` as `status` says.
     ///
     /// # Errors
     ///
-    /// Fails if this node is in a cluster, an address is invalid, or the node fails to start.
+    /// Fails like [`Self::check_recovery`], or if the node fails to start.
     pub async fn recover_from_backups(
         &self,
         mut state: State,
@@ -176,25 +196,11 @@ impl Cluster {
         request: &RecoverRequest,
     ) -> Result<()> {
         let _changing = self.shared.changing.lock().await;
-        if !matches!(self.membership(), Membership::Outside) {
-            return Err(Error::precondition(
-                "this node is already in a cluster. Recover on a new machine, or run `gantry swarm leave --force` \
-                 first, which removes this node's services",
-            ));
-        }
-        let addresses = match state.nodes().len() == 1 && request.advertise_addr.is_empty() {
-            true => Addresses::single_node(),
-            false => Addresses::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)?,
-        };
-        if request.dry_run {
-            return Ok(());
-        }
+        let addresses = self.recovery_addresses(&state, request)?;
         let (id, now) = (NodeId::from_random(crate::manager::writes::random()?), Timestamp::now());
-        drop_operations(&mut state)?;
-        let mut changes = gantry_planner::backup::after_recovery(&state, now);
+        adapt_to_new_machine(&mut state)?;
         let node = new_node(id.clone(), NodeRole::Manager, Availability::Active);
-        changes.push(Change::create(Object::Node(Box::new(node))));
-        apply(&mut state, &changes)?;
+        apply(&mut state, &[Change::create(Object::Node(Box::new(node)))])?;
         let changes = gantry_planner::recovery::begin(&state, status, &request.destination, &id, now);
         apply(&mut state, &changes)?;
         // The old cluster may still use its etcd.
@@ -276,6 +282,13 @@ async fn abandoned(access: &Access) -> Result<Option<Tree>> {
             access.spec.url
         ))),
     }
+}
+
+/// Ends the operations in a restored state, and pauses its backups, because the old cluster may still run.
+fn adapt_to_new_machine(state: &mut State) -> Result<()> {
+    drop_operations(state)?;
+    let changes = gantry_planner::backup::after_recovery(state, Timestamp::now());
+    apply(state, &changes)
 }
 
 fn apply(state: &mut State, changes: &[Change]) -> Result<()> {

@@ -7,6 +7,7 @@ use crate::request::{RegistryAuthFrom, Reply, Rollback};
 use gantry_model::id::ServiceId;
 use gantry_model::job::{JobAction, is_job};
 use gantry_model::service::{ServiceSpec, Version};
+use gantry_planner::application::snapshot;
 use gantry_planner::offer::{self, Launch};
 use gantry_planner::volume::change;
 use gantry_planner::write::{self, Target};
@@ -40,6 +41,7 @@ pub async fn update(
         let now = manager.store.now();
         let mut updated = match rollback {
             Rollback::Previous => {
+                snapshot::check_service_rollback(state, &service)?;
                 let back = edit::service_rolled_back(&service, version, now)?;
                 validate::returned_spec(state, &back.spec, &service)?;
                 back

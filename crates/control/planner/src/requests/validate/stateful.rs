@@ -126,28 +126,28 @@ fn check_plans(state: &State, wanted: &ServiceSpec, plans: &PlanSpecs) -> Result
 
 /// Returns the data that backups leave out without having been told to, each with the reason and the remedy.
 fn omitted<'s>(wanted: &'s ServiceSpec, backup: &BackupSpec) -> impl Iterator<Item = (&'s str, String)> {
-    let is_omitted = |mount: &&Mount| {
-        mount.is_writable_data()
-            && !mount.is_node_bound()
-            && !has_bind_mount(wanted, Some(backup), mount)
-            && !backup.exclude.contains(&mount.target)
-    };
-    wanted.task_template.mounts().iter().filter(is_omitted).map(|mount| {
-        let reason = match mount.r#type.as_str() {
-            "bind" if !mount.source.contains("{{") => {
-                format!("it is not a bind mount of the project. Add {} to backup.include-binds", mount.target)
-            }
-            _ => "it is not a local volume. Use a volume, or set backup.command and backup.restore-command"
-                .into(),
-        };
-        (mount.source.as_str(), reason)
-    })
+    crate::backup::omitted(wanted, backup).filter(|mount| !backup.exclude.contains(&mount.target)).map(
+        |mount| {
+            let reason = match mount.r#type.as_str() {
+                "bind" if !mount.source.contains("{{") => {
+                    format!(
+                        "it is not a bind mount of the project. Add {} to backup.include-binds",
+                        mount.target
+                    )
+                }
+                _ => {
+                    "it is not a local volume. Use a volume, or set backup.command and backup.restore-command"
+                        .into()
+                }
+            };
+            (mount.source.as_str(), reason)
+        },
+    )
 }
 
 /// Warns about data that backups leave out, and about rules that name no service.
 pub(super) fn warnings(state: &State, wanted: &ServiceSpec, settings: &ServiceSettings) -> Vec<String> {
-    let backup =
-        settings.valid_plans().and_then(|plans| plans.backup()).filter(|backup| backup.command.is_none());
+    let backup = settings.valid_plans().and_then(|plans| plans.backup());
     let omitted = backup.into_iter().flat_map(|backup| omitted(wanted, backup));
     let omitted = omitted.map(|(source, reason)| format!("backups omit {source}, because {reason}"));
     // An application's services are created one by one.

@@ -3,7 +3,7 @@
 mod data;
 
 use super::rollout::Rollout;
-use super::service_state::{NEEDS_ROLLBACK, ServiceState};
+use super::service_state::ServiceState;
 use super::{faults, is_up_to_date, ports, references, releases, snapshot};
 use crate::change::Change;
 use crate::draft::Plan;
@@ -449,10 +449,6 @@ impl Step<'_> {
             && self.status.has_swapped
             && !self.status.stage.replaces_data()
         {
-            // A plain rollback would run the newer version on the older data.
-            for failure in &mut self.status.failures {
-                failure.reason = failure.reason.replace(NEEDS_ROLLBACK, "the restored version failed");
-            }
             let undo = snapshot::unfinished_rollback(&self.state, &self.application.metadata.name);
             let error = Some(std::mem::take(&mut self.status.error)).filter(|error| !error.is_empty());
             self.status.error = Vec::from_iter(error.into_iter().chain(undo)).join("; ");

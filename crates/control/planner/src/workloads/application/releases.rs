@@ -12,7 +12,7 @@ use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::ResourceId;
 use gantry_model::service::{Service, ServiceSpec};
 use gantry_resources::application::{
-    Application, DeploymentState, LABEL_STACK, is_part_of, without_added_labels,
+    Application, DeploymentState, LABEL_STACK, Recreate, is_part_of, without_added_labels,
 };
 use gantry_resources::release::{Release, ReleaseState, ReleaseStatus};
 use gantry_resources::{RawResource, Resource, ResourceKey};
@@ -53,7 +53,11 @@ pub(super) fn record(
     changes: &mut Vec<Change>,
 ) -> u64 {
     let (name, all) = (&submission.name, releases(state, &submission.name));
+    // A release has one snapshot, and a container that is created again may migrate the data.
+    let needs_snapshot =
+        new.snapshot.is_some() && submission.spec.services.values().any(|it| it.recreate == Recreate::Always);
     if let Some(last) = all.last().filter(|last| has_same_services(last.spec, new))
+        && !needs_snapshot
         && submission.spec.restored_snapshot.is_none()
         && matches!(status_of(state, *last).state, ReleaseState::Succeeded | ReleaseState::Staged)
     {

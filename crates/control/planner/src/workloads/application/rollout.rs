@@ -58,7 +58,7 @@ impl<'s> Rollout<'s> {
         let services = spec.services.iter().filter_map(|(key, wanted)| {
             let service = state.service_named(&wanted.spec.name)?;
             let is_changed = status.changed.contains(key);
-            let mut current = ServiceState::new(state, service, is_changed);
+            let mut current = ServiceState::new(state, service, is_changed, status.has_swapped);
             if status.applied.contains(key) && !current.is_updating() {
                 current.verdict = current.verdict.or_else(|| interference(&service.spec, wanted, is_changed));
             }

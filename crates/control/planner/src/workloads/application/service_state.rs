@@ -79,8 +79,8 @@ enum Idle {
 
 impl ServiceState {
     /// Summarizes a service and its tasks. The result of the last update counts only if this deployment
-    /// changed the service (`is_changed`).
-    pub fn new(state: &State, service: &Service, is_changed: bool) -> Self {
+    /// changed the service (`is_changed`). `has_older_data` says that it has rolled the data back.
+    pub fn new(state: &State, service: &Service, is_changed: bool, has_older_data: bool) -> Self {
         let spec = &service.spec;
         if is_transient(spec) && !spec.is_stopped() {
             return Self { idle: Some(Idle::ScheduledJob), ..Self::default() };
@@ -123,7 +123,7 @@ impl ServiceState {
         // A failed candidate never becomes the deployed version, whichever deployment started it.
         let verdict = update
             .filter(|_| is_changed || service.staged_update.is_some())
-            .and_then(|update| verdict(service, update));
+            .and_then(|update| verdict(service, update, has_older_data));
         // Search all tasks, because tasks of a rolled-back version are no longer current.
         let erring: Vec<&Task> = if verdict.is_some() || update == Some(UpdateState::RollbackStarted) {
             tasks.clone()
@@ -359,18 +359,18 @@ fn readiness(service: &Service) -> String {
     }
 }
 
-/// The verdict on a failed update that is not rolled back automatically.
-pub(super) const NEEDS_ROLLBACK: &str =
-    "the new version failed; run `gantry rollback` to restore the previous version";
-
-fn verdict(service: &Service, update: UpdateState) -> Option<&'static str> {
+fn verdict(service: &Service, update: UpdateState, has_older_data: bool) -> Option<&'static str> {
     let action = service.spec.update_config.as_ref().map(UpdateConfig::failure_action);
     match update {
         UpdateState::Paused if service.awaits_promotion() => None,
         UpdateState::Paused
             if service.lifecycle().is_compose() && action == Some(FailureAction::Rollback) =>
         {
-            Some(NEEDS_ROLLBACK)
+            Some(match has_older_data {
+                // A plain rollback would run the newer version on that data.
+                true => "the restored version failed",
+                false => "the new version failed; run `gantry rollback` to restore the previous version",
+            })
         }
         UpdateState::Paused => Some("the update failed and is paused"),
         UpdateState::RollbackPaused => Some("both the update and the rollback failed"),

@@ -2,20 +2,19 @@
 //! (docs/guides/rollback-with-data.md). `deployer::data` has the nodes do the work.
 
 use super::{releases, services};
-use crate::backup::{outermost, records, source_of};
+use crate::backup::{outermost, records, source_of, unrecorded};
 use crate::change::Change;
 use crate::error::ValidationError;
 use crate::state::State;
 use crate::status::answers;
 use crate::volume;
-use gantry_model::container::Mount;
 use gantry_model::id::NodeId;
-use gantry_model::node::Availability;
+use gantry_model::node::{Availability, Node};
 use gantry_model::service::Service;
 use gantry_model::task_volume::{aside_name, is_below, snapshot_name};
-use gantry_resources::application::{Application, DeploymentState, LABEL_DIR, is_part_of};
-use gantry_resources::release::ReleaseState;
-use gantry_resources::snapshot::{DataSnapshot, NodeData};
+use gantry_resources::application::{Application, DeploymentState, LABEL_DIR, LABEL_STACK, is_part_of};
+use gantry_resources::release::{Release, ReleaseState};
+use gantry_resources::snapshot::{DataSnapshot, NodeData, ReleaseData};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use std::collections::{BTreeMap, BTreeSet};
@@ -183,6 +182,45 @@ pub fn unfinished_rollback(state: &State, name: &str) -> Option<String> {
     })
 }
 
+/// Checks that returning a service to its previous spec would not run a newer version on older data.
+///
+/// # Errors
+///
+/// Fails after an [`unfinished_rollback`] of the service's application.
+pub fn check_service_rollback(state: &State, service: &Service) -> Result<(), ValidationError> {
+    let application = service.spec.labels.get(LABEL_STACK);
+    application.and_then(|name| unfinished_rollback(state, name)).map_or(Ok(()), |reason| {
+        Err(ValidationError::Precondition(format!(
+            "cannot roll back service {}: {reason}",
+            service.spec.name
+        )))
+    })
+}
+
+/// Returns the releases whose data was kept when they were replaced.
+pub fn list(state: &State, name: &str) -> Vec<ReleaseData> {
+    let describe = |release: u64| {
+        let snapshot = after(state, name, release).ok()?;
+        let error = find(state, name, release).err().map(|it| it.to_string()).unwrap_or_default();
+        Some(ReleaseData { release, snapshot_id: snapshot.id.clone(), taken_at: snapshot.taken_at?, error })
+    };
+    releases(state, name).iter().filter_map(|it| describe(it.spec.number)).collect()
+}
+
+/// Returns the applications that have a snapshot of one of `volumes` on `node`.
+pub(crate) fn applications_with<'v>(
+    state: &State,
+    node: &Node,
+    volumes: impl Iterator<Item = &'v str> + Clone,
+) -> BTreeSet<String> {
+    let has_copy = |snapshot: &DataSnapshot| {
+        volumes.clone().any(|it| volume::reported(node, &snapshot_name(it, &snapshot.id)).is_some())
+    };
+    let releases =
+        state.resources().all::<Release>().filter(|it| it.spec.snapshot.as_ref().is_some_and(has_copy));
+    releases.filter_map(|it| it.metadata.labels.get(LABEL_STACK).cloned()).collect()
+}
+
 /// Returns the snapshot with the data of the release `number`.
 ///
 /// # Errors
@@ -233,13 +271,7 @@ pub fn omitted(state: &State, name: &str, snapshot: &DataSnapshot) -> BTreeSet<S
     for service in services(state, name) {
         let volumes = written(state, service).into_keys().filter(|it| Volume::host_path(it).is_none());
         omitted.extend(volumes.filter(|it| !has_volume(Volume::name_of(it))).map(|it| Volume::describe(&it)));
-        let other = |mount: &Mount| match mount.r#type.as_str() {
-            "bind" => Some(source_of(mount)).filter(|path| !has_path(path)),
-            _ if mount.is_node_bound() && !service.spec.mode.is_by_node() => None,
-            _ => Some(format!("volume {}", mount.source)),
-        };
-        let mounts = service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data());
-        omitted.extend(mounts.filter_map(other));
+        omitted.extend(unrecorded(service, has_path));
     }
     omitted
 }

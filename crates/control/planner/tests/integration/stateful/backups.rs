@@ -6,7 +6,7 @@ use crate::world::{World, node};
 use gantry_model::backup::{BackupHealth, BackupRef, BackupView, Repository};
 use gantry_model::id::ServiceId;
 use gantry_model::member::StartReason;
-use gantry_model::plan::{Action, OperationKind, PlanCommand, PlanRequest, PlanState};
+use gantry_model::plan::{Action, OperationKind, OperationOutput, PlanCommand, PlanRequest, PlanState};
 use gantry_model::service::{ServiceMode, ServiceSpec};
 use gantry_model::task::{TaskContainerStatus, TaskState, TaskStatus};
 use gantry_planner::{Change, backup, plans};
@@ -47,7 +47,12 @@ impl World {
                 drop(tasks);
                 let count = count(task.slot, &operation.kind);
                 let state = if count.is_some() { TaskState::Complete } else { TaskState::Failed };
-                let container_status = Some(TaskContainerStatus { count, ..Default::default() });
+                let output = count.and_then(|count| match operation.kind {
+                    OperationKind::FindBackups => (count > 0).then_some(OperationOutput::OtherOrigin),
+                    OperationKind::Load { .. } => (count > 0).then_some(OperationOutput::CopiedAside),
+                    _ => Some(OperationOutput::SavedBytes(count)),
+                });
+                let container_status = Some(TaskContainerStatus { output, ..Default::default() });
                 let status = TaskStatus { state, container_status, ..TaskStatus::default() };
                 self.apply(&[Change::Status { task: task.id.clone(), status }]);
                 log.push(operation.kind);

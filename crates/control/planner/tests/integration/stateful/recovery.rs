@@ -3,10 +3,10 @@
 use super::{STEP, cluster, database, labeled};
 use crate::volumes::{bind, with_volumes};
 use crate::world::{World, node, replicated};
-use gantry_model::backup::BackupView;
+use gantry_model::backup::{BackupRef, BackupView};
 use gantry_model::container::BindOptions;
 use gantry_model::id::ServiceId;
-use gantry_model::plan::{OperationKind, PlanCommand};
+use gantry_model::plan::{OperationKind, PlanCommand, PlanRequest, PlanState};
 use gantry_model::service::{LABEL_STACK, NetworkAttachmentConfig, ServiceMode, ServiceSpec};
 use gantry_model::task::{TaskState, TaskStatus};
 use gantry_model::task_volume::{Inventory, LocalVolume, inventory_key};
@@ -65,11 +65,11 @@ fn lost() -> (World, ServiceId) {
         bind(&mut world, name, &Volume { node_id, id: name.into(), provisional: false });
     }
     world.control("backup", PlanCommand::Start);
-    world.await_plan(&db, "backup", gantry_model::plan::PlanState::Complete);
+    world.await_plan(&db, "backup", PlanState::Complete);
     let history = backup::history(&world.state, &world.service(&db)).expect("a history").clone();
     let real = &history.backups[0].id;
     let listed = listing(&world, &[(&history.origin, real), (&history.origin, "forged")]);
-    let status = recovery::prepare(&world.state, listed, &BTreeMap::new()).expect("a plan");
+    let status = recovery::prepare(&world.state, listed, &BTreeMap::new(), "host3").expect("a plan");
     assert_eq!(status.services["db"].backup.as_ref().map(|it| &it.id), Some(real));
     assert!(status.warnings[0].ends_with("--backup db=forged"), "{status:?}");
 
@@ -179,7 +179,7 @@ fn a_recovery_starts_no_service_before_its_data_is_back() {
     world.recover(|_| ());
     // The new server may be lost too, before its first backup.
     let listed = listing(&world, &[(&origin, &restored.id), ("new", "later")]);
-    let next = recovery::prepare(&world.state, listed, &BTreeMap::new()).expect("a plan");
+    let next = recovery::prepare(&world.state, listed, &BTreeMap::new(), "host3").expect("a plan");
     assert_eq!(next.services["db"].backup, Some(restored));
     assert!(next.warnings[0].ends_with("--backup db=later"), "{next:?}");
     let tick = world.state.service_named("tick").expect("the job").id.clone();
@@ -228,6 +228,49 @@ fn a_service_that_has_got_no_backup_can_be_given_one_later() {
     let late =
         recovery::update(&world.state, &mut world.recovery().clone(), &request("another"), BTreeMap::new());
     assert!(late.is_err_and(|error| error.to_string().contains("already has its data")));
+}
+
+#[test]
+fn a_backup_that_a_user_restores_during_a_recovery_is_the_one_that_the_next_recovery_gets() {
+    let (mut world, db) = lost();
+    world.replace_nodes(&[]);
+    world.recover(|_| ());
+    let first = world.recovery().services["db"].backup.clone().expect("a backup");
+    let chosen = BackupRef { id: "earlier".into(), ..first.clone() };
+    world.steps(1);
+    let request = PlanRequest::Restore(chosen.clone());
+    world.apply(&plans::apply(&world.state, "db", &request, world.now).expect("a restore"));
+    world.await_plan(&db, "restore", PlanState::Complete);
+    world.update_recovery(&RecoveryUpdate { confirm: true, ..RecoveryUpdate::default() });
+    world.recover(|_| ());
+    let listed = listing(&world, &[(&first.origin, "earlier"), (&first.origin, &first.id)]);
+    let next = recovery::prepare(&world.state, listed, &BTreeMap::new(), "host3").expect("a plan");
+    assert_eq!(next.services["db"].backup, Some(chosen));
+}
+
+#[test]
+fn the_plan_warns_about_a_later_backup_of_the_same_cluster_and_about_constraints_on_lost_nodes() {
+    let mut world = cluster(2);
+    world.init_backups();
+    let db = world.deploy_members(database(2, &[("backup", "true")]));
+    world.control("backup", PlanCommand::Start);
+    world.await_plan(&db, "backup", PlanState::Complete);
+    let mut pinned = replicated("pinned", 1);
+    pinned.task_template.placement.constraints.push("node.hostname == host1".into());
+    world.create(pinned);
+    let history = backup::history(&world.state, &world.service(&db)).expect("a history");
+    let warnings = |cluster: &str, hostname: &str| {
+        let mut listed = listing(&world, &[(&history.origin, &history.backups[0].id), ("other", "later")]);
+        listed.values_mut().flatten().for_each(|it| it.cluster = cluster.to_owned());
+        recovery::prepare(&world.state, listed, &BTreeMap::new(), hostname)
+            .expect("a plan")
+            .warnings
+            .join("\n")
+    };
+    let own = world.state.cluster().expect("a cluster").cluster.id.as_str();
+    assert!(warnings(own, "host1").ends_with("--backup db=later"));
+    assert_eq!(warnings("staging", "host1"), "");
+    assert!(warnings("staging", "new").ends_with("node.hostname == host1"));
 }
 
 #[test]

@@ -7,6 +7,8 @@
 //! - an old version writes after a newer one only if a user has asked for it,
 //! - a container that a user has stopped gets no successor,
 //! - no backup or restore works on a volume that a container writes to,
+//! - a member that has lost the only copy of its data is not backed up until a user restores or confirms,
+//! - the only member gets its previous data back after a dump has failed to load,
 //! - a rollback with data changes all of an application's data or none,
 //! - a recovery on new machines starts no service without its data, and ends,
 //! - a scheduler can always use what it has reserved,
@@ -67,6 +69,12 @@ struct Model {
     set_aside: BTreeMap<(String, String), u64>,
     /// The volumes and host paths that have been swapped and not reverted, by the ID of the rollback.
     swapped: BTreeMap<String, BTreeSet<String>>,
+    /// The service whose data was backed up and then lost.
+    emptied: Option<String>,
+    /// The IDs of the restores that have left a part of a dump in the only member.
+    partly_loaded: BTreeSet<String>,
+    /// Whether the backups are dumps.
+    has_dumps: bool,
     /// Whether the service with a volume per slot is stateful.
     has_members: bool,
     /// Whether the application's releases take snapshots and are rolled back with them.
@@ -99,6 +107,9 @@ impl Model {
             saved: BTreeMap::new(),
             set_aside: BTreeMap::new(),
             swapped: BTreeMap::new(),
+            emptied: None,
+            partly_loaded: BTreeSet::new(),
+            has_dumps: has_snapshots && seed % 4 == 3,
             has_members: seed % 2 == 1,
             has_snapshots,
             names: ["db", "files", "slots", "image", "web", "shared"].map(str::to_owned),
@@ -141,6 +152,7 @@ impl Model {
             }
             world.apply(&changes);
             self.check_rollback();
+            self.check_load();
         }
         self.fail("the plan does not come to rest");
     }
@@ -252,8 +264,8 @@ impl Model {
             serving = std::array::from_fn(|index| self.serving_slots(index));
             if serving == [1, 1, 3, 3, 3, 1] {
                 self.check_reservation();
-                // Only those have a backup destination.
-                if self.has_members {
+                // Only those have backups of volumes.
+                if self.has_members && !self.has_dumps {
                     self.recover(state, acknowledged);
                 }
                 return;

@@ -42,17 +42,13 @@ pub async fn recover(
     let key = within_timeout(&restic, restic.read(&key.snapshot, "store.key")).await?;
     let content = within_timeout(&restic, restic.read(&saved.snapshot, "cluster.backup")).await?;
     let (state, made_at) = Cluster::read_backup(content, &String::from_utf8_lossy(&key)).await?;
-    let backups = list_repositories(&state, &request.destination).await?;
-    let mut status = recovery::prepare(&state, backups, &request.backups).map_err(refused)?;
+    daemon.cluster.check_recovery(&state, &request)?;
+    let backups = list_repositories(&state, &request.destination, |_| true).await?;
+    let mut status = recovery::prepare(&state, backups, &request.backups, &daemon.name).map_err(refused)?;
     (status.source, status.backed_up_at) = (saved.source, Some(made_at.into()));
-    let own = format!("node.hostname=={}", daemon.name);
-    status.warnings.retain(|warning| !warning.replace(' ', "").ends_with(&own));
-
-    // The files come first, because nothing would write them after a crash.
-    let checked = RecoverRequest { dry_run: true, ..request.clone() };
-    daemon.cluster.recover_from_backups(state.clone(), status.clone(), &checked).await?;
     if !request.dry_run {
-        let (restored, plan) = (state.clone(), status.clone());
+        // The files come first, because nothing would write them after a crash.
+        let restored = state.clone();
         let written = gantry_task::spawn_blocking(move || {
             let files = recovery::project_files(&restored).into_iter();
             Vec::from_iter(files.filter_map(|(path, file)| {
@@ -60,7 +56,7 @@ pub async fn recover(
             }))
         });
         status.warnings.extend(written.await.map_err(|error| ApiError::internal(error.to_string()))?);
-        let plan = RecoveryStatus { warnings: status.warnings.clone(), ..plan };
+        let plan = status.clone();
         to_the_end(async move { daemon.cluster.recover_from_backups(state, plan, &request).await }).await?;
     }
     Ok(status)
@@ -100,12 +96,14 @@ async fn latest_state(
     })
 }
 
-/// Returns the backups of each service that has a repository, by service name.
+/// Returns the backups of each service that has a repository and whose name `is_wanted` accepts, by that name.
 async fn list_repositories(
     state: &State,
     destination: &BackupConfig,
+    is_wanted: impl Fn(&str) -> bool,
 ) -> Result<BTreeMap<String, Vec<BackupView>>, ApiError> {
-    let services = state.persistent_services().filter(|service| service.spec.enables(LABEL));
+    let services =
+        state.persistent_services().filter(|it| it.spec.enables(LABEL) && is_wanted(&it.spec.name));
     let repositories = services
         .map(|it| (it.spec.name.clone(), Restic(destination.repository(recovery::repository(state, it).0))));
     let list = |(name, restic): (String, Restic)| async move {
@@ -142,8 +140,10 @@ pub async fn update(daemon: Shared, UpdateRecovery { body }: UpdateRecovery) -> 
         return Err(ApiError::not_found("this cluster has no recovery in progress"));
     }
     let backups = match state.resources().get::<BackupConfig>(backup_config::NAME) {
-        Some(destination) if !body.backups.is_empty() => list_repositories(&state, destination.spec).await?,
-        _ => BTreeMap::new(),
+        Some(destination) => {
+            list_repositories(&state, destination.spec, |name| body.backups.contains_key(name)).await?
+        }
+        None => BTreeMap::new(),
     };
     let refusal = parking_lot::Mutex::new(None);
     let change = |_: &_, status: &mut RecoveryStatus| {

@@ -4,6 +4,8 @@
 //! therefore checks the whole deployment up front, using the permissions of the user who submitted it. The
 //! stored deployment refers to existing objects by ID.
 
+mod data;
+
 use super::dry_run::DryRun;
 use super::objects::Objects;
 use super::preflight::Preflight;
@@ -19,17 +21,13 @@ use gantry_cluster::ErrorKind;
 use gantry_endpoints::applications::{CheckDeployment, SubmitDeployment};
 use gantry_http_server::ApiError;
 use gantry_model::digest::Digest;
-use gantry_model::duration;
 use gantry_model::fault::FaultSpec;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
-use gantry_planner::application::data::{Proposal, SecondWriter};
 use gantry_planner::application::objects::{Claim, Claimant};
 use gantry_planner::application::removal::{self, DataConflict};
-use gantry_planner::application::{
-    self, Submission, is_up_to_date, order, ownership, ports, references, snapshot,
-};
+use gantry_planner::application::{self, Submission, is_up_to_date, order, ownership, ports, references};
 use gantry_planner::volume::pin::{self, Origin, PinError};
 use gantry_planner::{Ids, State, find, validate};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
@@ -40,7 +38,6 @@ use gantry_resources::application::{
     is_other_mode, is_part_of, service_key, without_added_labels,
 };
 use gantry_resources::release::{MAX_BUILD_LOG_LEN, MAX_FILE_SIZE, MAX_SOURCE_LEN, Release, ReleaseFiles};
-use gantry_resources::snapshot::DataSnapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -260,48 +257,6 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Makes a rollback return the data to `snapshot`.
-    pub fn with_data(mut self, snapshot: Option<DataSnapshot>) -> Self {
-        self.spec.restored_snapshot = snapshot;
-        self
-    }
-
-    /// Returns the snapshot that the release is to record.
-    fn snapshot(&mut self, request: &DeployRequest) -> Result<Option<DataSnapshot>, ApiError> {
-        if let Some(restored) = &self.spec.restored_snapshot {
-            let nodes = restored.nodes.clone();
-            return Ok(Some(DataSnapshot { nodes, is_set_aside: true, ..DataSnapshot::default() }));
-        }
-        if request.snapshot && request.release_source.is_none() {
-            let warning =
-                "no snapshot is taken, because a deployment of only some services records no release";
-            self.response.warnings.push(warning.to_owned());
-        }
-        let is_wanted = request.snapshot && request.release_source.is_some();
-        is_wanted
-            .then(|| snapshot::plan(self.before, self.name))
-            .transpose()
-            .map(Option::flatten)
-            .map_err(refused)
-    }
-
-    /// Tells the user what a rollback with data does.
-    fn describe_data_rollback(&self) -> Option<String> {
-        let restored = self.spec.restored_snapshot.as_ref()?;
-        let time = restored.taken_at?.timestamp();
-        let age = self.daemon.cluster.now().duration_since(time).as_secs().max(0).unsigned_abs();
-        let age = duration::format(Duration::from_secs(if age < 600 { age } else { age / 60 * 60 }));
-        let omitted = snapshot::omitted(self.before, self.name, restored);
-        let omitted =
-            Vec::from_iter(omitted.iter().map(String::as_str).chain(["add-ons and other external services"]));
-        Some(format!(
-            "the data of {} returns to {time:.0}, which was {age} ago. Not rewound: {}. The data that was written \
-             since then is set aside",
-            self.name,
-            omitted.join(", ")
-        ))
-    }
-
     /// Looks up a service within this application. A deployment never modifies other applications' services.
     fn existing(&self, service: &str) -> Option<&'a Service> {
         let found = self.before.service_named(service).map(AsRef::as_ref);
@@ -472,55 +427,6 @@ impl<'a> Admission<'a> {
             self.spec.faults = Some(request.faults.clone());
         }
         self.check_pins(request)
-    }
-
-    fn proposal<'r>(&self, request: &'r DeployRequest) -> Proposal<'r>
-    where
-        'a: 'r,
-    {
-        let is_restore = self.source.release().is_some();
-        Proposal { state: self.before, application: self.name, request, is_restore }
-    }
-
-    /// Refuses a second writer, and a switch to other data that the user has not asked for.
-    fn check_data(&mut self, proposal: Proposal<'_>) -> Result<(), ApiError> {
-        let (request, principal) = (proposal.request, self.principal);
-        let may_read = |service: &Service| principal.may(&Resource::service(service).operation(Verb::Read));
-        if let Some(found) = proposal.second_writer().filter(|_| !request.allow_shared_volumes) {
-            let SecondWriter { service, writer, data } = found;
-            let (name, other) = (&service.name, &writer.spec.name);
-            let problem = match (self.existing(other), may_read(writer)) {
-                (Some(_), _) => format!(
-                    "so does service {}, which is no longer in the Compose files. To remove that service \
-                     first, use --remove-orphans",
-                    service_key(&writer.spec)
-                ),
-                (None, true) => {
-                    format!("service {other} already runs the same image on it. Remove that service first")
-                }
-                (None, false) => "another service already runs the same image on it".to_owned(),
-            };
-            return Err(ApiError::conflict(format!(
-                "service {name} would write to {data}, but {problem}. If both can safely write to it, use \
-                 --allow-shared-volumes"
-            )));
-        }
-        let switches = proposal.switches(may_read);
-        let unfinished = || {
-            snapshot::unfinished_rollback(self.before, self.name).filter(|_| self.source != Source::Services)
-        };
-        let (implicit, data) =
-            (switches.iter().filter(|it| !it.is_explicit), self.describe_data_rollback().or_else(unfinished));
-        let implicit = Vec::from_iter(implicit.map(ToString::to_string).chain(data.clone()));
-        if !request.confirmed && !implicit.is_empty() {
-            let error = ApiError::conflict(implicit.join("\n"));
-            return Err(error.of_kind(Some(gantry_api::error::ErrorKind::ConfirmationRequired)));
-        }
-        // A client's dry run lacks the volumes of images that it has yet to pull or build.
-        let is_complete = !self.is_dry_run || proposal.is_restore;
-        let shown = switches.iter().filter(|it| it.is_replaced || !it.is_explicit && is_complete);
-        self.response.warnings.extend(shown.map(ToString::to_string).chain(data));
-        Ok(())
     }
 
     fn origin(&self, request: &DeployRequest) -> Origin {

@@ -34,17 +34,12 @@ function state(release: Release, all: Release[], deployed: Json[]): string {
   return release.State === "running" ? "deploying" : [release.State, release.Reason].filter(Boolean).join(": ");
 }
 
-/** Returns when the snapshot with a release's data was taken, which a later release did as it replaced that one. */
-function snapshotTime(release: Release, all: Release[]): string | undefined {
-  // A release whose snapshot has failed has changed nothing.
-  const next = all.filter((other) => other.Number > release.Number && (!other.Snapshot || other.Snapshot.TakenAt)).pop();
-  return next?.Snapshot?.TakenAt ?? undefined;
-}
-
 export default function Releases({ name }: { name: string }) {
   const own = filters({ label: [`com.docker.stack.namespace=${name}`] });
   const [found, error, again] = usePolled((signal) => Promise.all([releases(name, signal), get("here", `/services?${own}`, signal)]), 5_000, name);
   const [all, deployed] = found ?? [];
+  const [data] = usePolled((signal) => read("here", "ListReleaseData", { name }, signal), 5_000, name);
+  const snapshotTime = (release: Release) => data?.find((it) => it.Release === release.Number && !it.Error)?.TakenAt;
   const [shown, show] = useState(0);
   const back = async (number: number, isConfirmed: boolean, say: (words: string) => void, withData = false) => {
     await carryOut({ Name: name, Act: "rollback", Release: number, Confirmed: isConfirmed, WithData: withData }, say);
@@ -68,10 +63,10 @@ export default function Releases({ name }: { name: string }) {
                 run: (_, isConfirmed, say) => back(release.Number, isConfirmed, say),
               })}>Roll back</button>
               )}
-              {snapshotTime(release, all) && (
+              {snapshotTime(release) && (
               <button type="button" class="small" onClick={() => ask({
                 title: `Roll back ${name} to release ${release.Number} with its data`, verb: "Roll back",
-                text: `All services stop, and their local volumes and the bind mounts in the project directory return to the snapshot from ${ago(snapshotTime(release, all) ?? "")}. The newer data is set aside. Other storage and add-ons are not rewound.`,
+                text: `All services stop, and their local volumes and the bind mounts in the project directory return to the snapshot from ${ago(snapshotTime(release) ?? "")}. The newer data is set aside. Other storage and add-ons are not rewound.`,
                 command: () => `gantry rollback --with-data --project-name ${quoted(name)} ${release.Number}`,
                 run: (_, __, say) => back(release.Number, true, say, true),
               })}>Roll back with data</button>

@@ -116,3 +116,14 @@ export async function rollbackWithData(page) {
   await see(page, "Last verified");
   await inspect(page, "the coverage of backups");
 }
+
+/** The server was recovered with the service `notes`, whose volume had no backup. */
+export async function recovery(page) {
+  await open(page, "Volumes");
+  await see(page, "volume notes has no backup");
+  await inspect(page, "a recovery");
+  await press(page, "Confirm recovery");
+  await see(page, "gantry backup confirm --recovery");
+  await page.getByRole("dialog").getByRole("button", { name: "Confirm", exact: true }).click();
+  await page.getByRole("button", { name: "Confirm recovery" }).waitFor({ state: "hidden" });
+}

@@ -8,7 +8,8 @@ use crate::plan_spec::{BACKUP, BackupSpec, CHECK, CHECK_PARTS};
 use crate::state::State;
 use gantry_model::backup::{BackupRef, DUMP, FILES, replica_source};
 use gantry_model::plan::{
-    Action, BackupSource, Expired, OperationKind, Plan, PlanState, Step, StepState, Verification,
+    Action, BackupSource, Expired, OperationKind, OperationOutput, Plan, PlanState, Step, StepState,
+    Verification,
 };
 use gantry_model::service::Service;
 use gantry_model::time::Time;
@@ -164,8 +165,8 @@ fn conclude(draft: &mut Draft<'_>, service: &Service, plan: &Plan, spec: &Backup
     expired
 }
 
-/// Records that an operation has succeeded, and what it has counted.
-pub fn end(draft: &mut Draft<'_>, service: &Service, kind: &OperationKind, count: u64) {
+/// Records that an operation has succeeded, and what it has reported.
+pub fn end(draft: &mut Draft<'_>, service: &Service, kind: &OperationKind, output: Option<OperationOutput>) {
     let has_data = has_replica_parts(&draft.state, service)
         || settings(&draft.state, service).is_some_and(|spec| spec.command.is_some());
     match (kind, saved(kind, 0)) {
@@ -173,10 +174,13 @@ pub fn end(draft: &mut Draft<'_>, service: &Service, kind: &OperationKind, count
         (OperationKind::BackupFiles(_), _) if has_data => {}
         (_, Some((id, _))) => edit(draft, service, |history| {
             let record = history.backups.iter_mut().find(|backup| backup.id == *id);
-            record.into_iter().for_each(|backup| backup.bytes = backup.bytes.max(count));
+            if let (Some(backup), Some(OperationOutput::SavedBytes(bytes))) = (record, output) {
+                backup.bytes = backup.bytes.max(bytes);
+            }
         }),
         (OperationKind::FindBackups, _) => edit(draft, service, |history| {
-            history.state = if count == 0 { OriginState::Active } else { OriginState::Replaced };
+            let has_others = output == Some(OperationOutput::OtherOrigin);
+            history.state = if has_others { OriginState::Replaced } else { OriginState::Active };
         }),
         (OperationKind::Prune(expired), _) => {
             edit(draft, service, |history| history.backups.retain(|it| !expired.backups.contains(&it.id)));

@@ -1,7 +1,7 @@
 //! Runs one step of a plan. A step is called in every planning pass until it is done, so each call works from
 //! the stored state alone.
 
-use super::{backup, build, job};
+use super::{backup, build, job, restore};
 use crate::backup::HostPaths;
 use crate::draft::Draft;
 use crate::eligibility::{is_lost, is_open};
@@ -17,7 +17,9 @@ use gantry_model::duration;
 use gantry_model::id::NodeId;
 use gantry_model::member::{Member, Reservation, StartReason};
 use gantry_model::node::NodeRole;
-use gantry_model::plan::{Action, JobStep, MemberHook, Operation, OperationKind, Plan, Step};
+use gantry_model::plan::{
+    Action, JobStep, MemberHook, Operation, OperationKind, OperationOutput, Plan, Step,
+};
 use gantry_model::service::Service;
 use gantry_model::task::{SlotKey, Task, TaskState, TaskStatus};
 use std::sync::Arc;
@@ -130,7 +132,8 @@ impl Runner<'_, '_> {
             }
             Action::Execute(ref kind @ OperationKind::Load { ref restore, .. }) => {
                 let task = self.plan().task_id.clone().and_then(|id| self.draft.state.task(&id));
-                let has_copy = task.and_then(|task| task.status.container_status.as_ref()?.count) == Some(1);
+                let has_copy = task.and_then(|task| task.status.container_status.as_ref()?.output)
+                    == Some(OperationOutput::CopiedAside);
                 // Other replicas may have received a part of the dump.
                 let is_alone = member::slots(&self.draft.state, self.service).len() == 1;
                 match self.execute(slot, kind.clone(), Host::Own) {
@@ -361,9 +364,21 @@ impl Runner<'_, '_> {
             OperationKind::Run(_) | OperationKind::Job(_) | OperationKind::ClearVolumes => Vec::new(),
             _ => data,
         };
-        let (env, repository) = (self.environment(slot), None);
-        let operation =
-            Operation { host: host.id.clone(), volumes: Vec::new(), kind, host_paths, env, repository };
+        if matches!(kind, OperationKind::Prune(_))
+            && crate::backup::has_shrunk(&self.draft.state, self.service)
+        {
+            self.plan().warning =
+                "the backup is much smaller than earlier ones. See `gantry alert ls`".to_owned();
+        }
+        let operation = Operation {
+            host: host.id.clone(),
+            volumes: Vec::new(),
+            kind,
+            host_paths,
+            is_recovery: restore::is_recovery(self.plan()),
+            env: self.environment(slot),
+            repository: None,
+        };
         let now = Some(self.draft.now);
         let mut task = Task {
             id: self.draft.ids.task(),
@@ -415,8 +430,8 @@ impl Runner<'_, '_> {
         let (node, timeout) =
             (node.unwrap_or_else(|| task.node_id.to_string()), own.or(downtime).unwrap_or(self.timeout()));
         if let Some(kind) = kind.filter(|_| task.status.state == TaskState::Complete) {
-            let count = task.status.container_status.as_ref().and_then(|status| status.count);
-            backup::end(self.draft, self.service, kind, count.unwrap_or_default());
+            let output = task.status.container_status.as_ref().and_then(|status| status.output);
+            backup::end(self.draft, self.service, kind, output);
         }
         if task.status.state.is_terminal() {
             self.draft.delete(ObjectRef::Task(task.id.clone()));

@@ -147,6 +147,7 @@ impl Step<'_> {
                 volumes: Vec::from_iter(data.volumes.keys().cloned()),
                 kind: kind.clone(),
                 host_paths: data.host_paths.clone(),
+                is_recovery: false,
                 env: Vec::new(),
                 repository: None,
             };

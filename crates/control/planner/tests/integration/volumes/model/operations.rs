@@ -1,6 +1,7 @@
 //! User operations and faults for the model-based test.
 
 use super::machine::{CRASHES, Machine, UNSTARTABLE, WITH_VOLUME};
+use super::plans::{DUMP_LABELS, LABELS};
 use super::{BIND_MOUNT, CLUSTER_VOLUME, DATABASE, IMAGE_VOLUME, Model, NODES, PER_SLOT, STATELESS};
 use crate::volumes::{start_first, with_volumes};
 use crate::world::{node, replicated, set_image};
@@ -20,6 +21,7 @@ use gantry_planner::{Change, Object, Planner, kinds};
 use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SERVICE, LABEL_STACK, Write};
 use gantry_resources::release::Release;
 use gantry_resources::removal::RemovalRequest;
+use gantry_resources::snapshot::DataSnapshot;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::volume_standby::VolumeStandby;
@@ -94,12 +96,12 @@ impl Model {
         let mut image = replicated(&self.names[IMAGE_VOLUME], 1);
         set_image(&mut image, &format!("{WITH_VOLUME}:1"));
         self.world.create(image);
-        let mut per_slot = with_volumes(&self.names[PER_SLOT], 2, &["slot-{{.Task.Slot}}"]);
+        let replicas = if self.has_snapshots && self.has_members { 1 } else { 2 };
+        let mut per_slot = with_volumes(&self.names[PER_SLOT], replicas, &["slot-{{.Task.Slot}}"]);
         if self.has_members {
             self.world.init_backups();
-            per_slot
-                .labels
-                .extend(super::plans::LABELS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            let labels = LABELS.iter().chain(DUMP_LABELS.iter().filter(|_| self.has_dumps));
+            per_slot.labels.extend(labels.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
         }
         self.world.create(per_slot);
         self.world.create(replicated(&self.names[STATELESS], 2));
@@ -127,6 +129,10 @@ impl Model {
             Operation::SkipStep if self.has_snapshots => {
                 self.request(&PlanRequest::Verify(Default::default()))
             }
+            Operation::Launch | Operation::BreakDriver if self.has_snapshots => {
+                self.control("backup", PlanCommand::Start)
+            }
+            Operation::KillLaunched if self.has_snapshots => self.confirm_backups(),
             Operation::Up => {
                 self.up(self.releases.last().cloned().unwrap_or_else(|| self.file("app")), number)
             }
@@ -267,7 +273,7 @@ impl Model {
     }
 
     /// Cancels the running deployment, and returns the application's generation.
-    pub(super) fn cancel_deployment(&mut self) -> u64 {
+    fn cancel_deployment(&mut self) -> u64 {
         let Some(stored) = self.world.state.resources().get::<Application>(APPLICATION) else { return 0 };
         let mut status = stored.status.clone();
         if status.cancel("alice") {
@@ -278,6 +284,23 @@ impl Model {
 
     /// Runs `gantry up --replace --remove-orphans` on a node.
     fn up(&mut self, specs: [ServiceSpec; 2], number: usize) {
+        let snapshot = application::snapshot::plan(&self.world.state, APPLICATION).ok().flatten();
+        let origin = Origin { node: Some(node(number)), is_rollback: false };
+        self.submit(&specs, origin, snapshot.filter(|_| self.has_snapshots), None);
+        for (name, spec) in self.names.iter_mut().zip(&specs) {
+            name.clone_from(&spec.name);
+        }
+        self.releases.push(specs);
+    }
+
+    /// Submits a release that records `snapshot`, in place of the running deployment.
+    pub(super) fn submit(
+        &mut self,
+        specs: &[ServiceSpec],
+        origin: Origin,
+        snapshot: Option<DataSnapshot>,
+        restored_snapshot: Option<DataSnapshot>,
+    ) {
         let generation = self.cancel_deployment();
         let state = &self.world.state;
         let component = |spec: &ServiceSpec| {
@@ -294,17 +317,16 @@ impl Model {
             spec: Application {
                 services: specs.iter().map(component).collect(),
                 remove_first: orphans.map(|old| old.id.clone()).collect(),
+                is_rollback: origin.is_rollback,
+                restored_snapshot,
                 ..Application::default()
             },
             release: Some(Release {
                 services: specs.iter().map(|spec| (spec.name.clone(), spec.clone())).collect(),
-                snapshot: application::snapshot::plan(state, APPLICATION)
-                    .ok()
-                    .flatten()
-                    .filter(|_| self.has_snapshots),
+                snapshot,
                 ..Release::default()
             }),
-            origin: Origin { node: Some(node(number)), is_rollback: false },
+            origin,
             ids: [self.world.ids.resource(), self.world.ids.resource()],
             ..Submission::default()
         };
@@ -312,10 +334,6 @@ impl Model {
         let changes = application::submit(state, &submission, self.world.now).expect("a deployment");
         self.world.apply(&changes);
         self.stopped_by_user.clear();
-        for (name, spec) in self.names.iter_mut().zip(&specs) {
-            name.clone_from(&spec.name);
-        }
-        self.releases.push(specs);
     }
 
     fn down(&mut self) {
@@ -461,7 +479,7 @@ impl Model {
     fn restore(&mut self) {
         let Some((state, names, releases)) = self.backup.clone() else { return };
         self.world.restore(state);
-        self.deployer = Deployer::default();
+        (self.deployer, self.emptied) = (Deployer::default(), None);
         (self.names, self.releases, self.reverted) = (names, releases, self.counter);
         self.stopped_by_user.clear();
     }

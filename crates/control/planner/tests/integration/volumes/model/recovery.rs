@@ -49,8 +49,8 @@ impl Model {
     pub(super) fn recover(&mut self, state: State, acknowledged: BTreeMap<String, u64>) {
         let name = self.names[PER_SLOT].clone();
         let backups = repository(&state, &name, &self.saved).map(|all| (name.clone(), all));
-        let status =
-            recovery::prepare(&state, backups.into_iter().collect(), &BTreeMap::new()).expect("a plan");
+        let status = recovery::prepare(&state, backups.into_iter().collect(), &BTreeMap::new(), "host3")
+            .expect("a plan");
         let is_whole = status.services[&name].backup.is_some() && status.services[&name].missing.is_empty();
         self.log.push(format!("recovers {:?}", status.services[&name]));
         // Nothing is left of the later state.

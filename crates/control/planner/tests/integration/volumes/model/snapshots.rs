@@ -6,10 +6,9 @@ use super::{BIND_MOUNT, DATABASE, Model};
 use gantry_model::id::NodeId;
 use gantry_model::plan::{Operation, OperationKind};
 use gantry_model::task_volume::{aside_name, snapshot_name};
-use gantry_planner::application::{self, Submission, snapshot};
+use gantry_planner::application::{self, snapshot};
 use gantry_planner::volume::pin::Origin;
-use gantry_resources::application::{Application, Component, DeploymentState, LABEL_STACK, Stage, Write};
-use gantry_resources::release::Release;
+use gantry_resources::application::{DeploymentState, Stage};
 use gantry_resources::snapshot::DataSnapshot;
 use std::collections::BTreeMap;
 
@@ -39,7 +38,7 @@ impl Model {
         if self.is_replacing_data() {
             return;
         }
-        let (generation, choice) = (self.cancel_deployment(), self.pick(10));
+        let choice = self.pick(10);
         let state = &self.world.state;
         let is_current =
             |name: &String| [DATABASE, BIND_MOUNT].iter().any(|index| self.names[*index] == *name);
@@ -54,31 +53,11 @@ impl Model {
                 (is_whole && exists).then_some((specs, snapshot))
             }));
         let Some((specs, snapshot)) = usable.get(choice % usable.len().max(1)).copied() else { return };
-        let component = |(name, spec): (&String, &_)| {
-            let write = Write::Update(state.service_named(name).expect("the service").id.clone());
-            (name.clone(), Component { write, ..Component::from(Clone::clone(spec)) })
-        };
         let own =
             DataSnapshot { nodes: snapshot.nodes.clone(), is_set_aside: true, ..DataSnapshot::default() };
-        let submission = Submission {
-            name: APPLICATION.into(),
-            labels: [(LABEL_STACK.to_owned(), APPLICATION.to_owned())].into(),
-            generation,
-            spec: Application {
-                services: specs.iter().map(component).collect(),
-                is_rollback: true,
-                restored_snapshot: Some(snapshot.clone()),
-                ..Application::default()
-            },
-            release: Some(Release { services: specs.clone(), snapshot: Some(own), ..Release::default() }),
-            origin: Origin { node: None, is_rollback: true },
-            ids: [self.world.ids.resource(), self.world.ids.resource()],
-            ..Submission::default()
-        };
-        let changes = application::submit(state, &submission, self.world.now).expect("a rollback");
+        let (specs, snapshot) = (Vec::from_iter(specs.values().cloned()), snapshot.clone());
         self.log.push(format!("returns to {}", snapshot.id));
-        self.world.apply(&changes);
-        self.stopped_by_user.clear();
+        self.submit(&specs, Origin { node: None, is_rollback: true }, Some(own), Some(snapshot));
     }
 
     /// Checks that a rollback has swapped everything once it deploys, and nothing once it has been undone.
