@@ -138,7 +138,8 @@ impl Fixture {
     /// Creates the user `bob`, who may deploy for one team, and returns a client that is logged in as him.
     fn limited_user(&self) -> Docker {
         self.user("ada", "--grant administrator");
-        self.user("bob", "--grant deployer,label=team=b --grant use,kind=host-network,name=download")
+        self.cli().ok("team create b --allow use,kind=host-network,name=download");
+        self.user("bob", "--grant deployer,team=b --grant use,kind=host-network,name=download")
     }
 
     /// Creates a user, and returns a client that is logged in as that user.
@@ -428,7 +429,7 @@ fn permissions(it: &Fixture) {
     let user = || root.ok("resource inspect -f {{.Spec.User}} git-repository shop");
     root.ok("git update --preview-max 1 shop");
     assert_eq!(user(), "bob", "an administrator's change gave the repository all permissions");
-    let eve = it.user("eve", "--grant deployer,label=team=b");
+    let eve = it.user("eve", "--grant deployer,team=b");
     assert!(eve.fails("git update --branch other shop").err.contains("--take-over"));
     assert!(eve.fails("git update --take-over shop").err.contains("host-network"));
     let vic = it.user("vic", "--grant read,kind=service");
@@ -463,7 +464,7 @@ fn permissions(it: &Fixture) {
         root.fails("git redeploy shop").err.contains("was removed"),
         "a namesake inherited the repository"
     );
-    assert!(root.fails("git update --take-over shop").err.contains("belongs to team=b"));
+    assert!(root.fails("git update --take-over shop").err.contains("belongs to team b"));
     root.ok("user update eve --grant-add use,kind=host-network,name=download");
     eve.ok("git update --take-over shop");
     assert_eq!((user(), it.page()), ("eve".to_owned(), "two".to_owned()));

@@ -338,8 +338,9 @@ fn teams((): &()) {
         nodes.cli(1).with("GANTRY_TOKEN", token).with("DOCKER_CONFIG", config)
     };
     member("ada", "administrator");
-    let [anna, bert] = ["anna", "bert"].map(|user| member(user, "deployer,label=team=shop"));
-    let eve = member("eve", "deployer,label=team=blog");
+    ["shop", "blog"].iter().for_each(|team| drop(root.ok(&format!("team create {team}"))));
+    let [anna, bert] = ["anna", "bert"].map(|user| member(user, "deployer,team=shop"));
+    let eve = member("eve", "deployer,team=blog");
     let login = format!("login -u anna --password-stdin {}", registry.host);
     for user in [&anna, &bert] {
         let answer = user.with_input(&login, PASSWORD.as_bytes());

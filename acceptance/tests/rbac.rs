@@ -9,6 +9,7 @@ mod http_ingress;
 mod permission_matrix;
 mod providers;
 mod registry;
+mod teams;
 mod users;
 mod web;
 
@@ -32,6 +33,7 @@ pub fn register(suite: &mut Suite) {
         &[
             permission_matrix::CASES,
             escapes::CASES,
+            teams::CASES,
             users::CASES,
             clients::CASES,
             http_ingress::CASES,
@@ -93,9 +95,19 @@ impl Fixture {
         self.all().iter().for_each(|docker| drop(docker.get("gantry/sockets")));
     }
 
+    /// Creates the teams that space-separated `grants` name, unless they exist.
+    fn create_teams(&self, grants: &str) {
+        for team in grants.split([' ', ',']).filter_map(|term| term.strip_prefix("team=")) {
+            if self.docker(1).get(&format!("gantry/teams/{team}")).is_err() {
+                self.cli(1).ok(&format!("team create {team}"));
+            }
+        }
+    }
+
     /// Creates a scoped socket with space-separated `grants` and returns a Docker client for it on the first
     /// node.
     fn socket(&self, name: &str, grants: &str) -> Docker {
+        self.create_teams(grants);
         let only: String = grants.split(' ').map(|grant| format!(" --only {grant}")).collect();
         self.docker(1).at(Path::new(&self.cli(1).ok(&format!("socket create {name}{only}"))))
     }
@@ -123,6 +135,7 @@ impl Fixture {
     /// Creates a user with [`PASSWORD`] and returns a token for it.
     fn token(&self, name: &str, grants: &str) -> String {
         self.admin();
+        self.create_teams(grants);
         let grants: String = grants.split_whitespace().map(|grant| format!(" --grant {grant}")).collect();
         succeeds(
             &self

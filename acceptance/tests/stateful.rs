@@ -251,12 +251,13 @@ fn down_and_up(fixture: &Fixture) {
 
     // Another team takes the name of the next member's volume.
     let (gantry, docker) = (fixture.gantry(), fixture.nodes.docker(1));
-    let team = docker.at(Path::new(&gantry.ok("socket create other --only deployer,label=team=other")));
+    gantry.ok("team create other");
+    let team = docker.at(Path::new(&gantry.ok("socket create other --only deployer,team=other")));
     team.ok("volume create app_data-4");
     gantry.ok("service scale -d app_db=4");
     wait::until("the member is blocked", WAIT_TIMEOUT, || {
         let tasks = gantry.ok("service ps --no-trunc app_db");
-        wait::that(tasks.contains("restricted to the label team=other"), tasks)
+        wait::that(tasks.contains("belongs to another team"), tasks)
     });
     docker.ok("volume prune -af");
     wait::until("the volume is removed", WAIT_TIMEOUT, || {

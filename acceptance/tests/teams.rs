@@ -47,10 +47,11 @@ fn create(name: &str, flags: &str) -> String {
 
 fn quotas(nodes: &Nodes) {
     let (docker, gantry) = (nodes.docker(2), nodes.cli(3));
+    gantry.ok("team create shop");
     gantry.ok("quota create shop --cpu 1 --memory 256m --storage 1g --services 2");
     has(&gantry.fails("quota create shop").err, &["quota shop already exists"]);
     has(&gantry.fails("quota update shop --cpu many").err, &["invalid quota shop: cpu:"]);
-    let own = "--label gantry.owner=shop --limit-cpu 0.5 --limit-memory 32m";
+    let own = "--label gantry.team=shop --limit-cpu 0.5 --limit-memory 32m";
     docker.ok(&create("web", &format!("{own} --replicas 2 --update-order start-first --update-monitor 1ms")));
     running(nodes, 1, "web", 2);
     has(&gantry.ok("quota ls"), &["shop", "1 / 1", "64MiB / 256MiB", "0B / 1GiB", "1 / 2"]);
@@ -61,13 +62,13 @@ fn quotas(nodes: &Nodes) {
             "cpu limit is 1, other services use 0, and web requests 1.5 (3 × 0.5)",
         ),
         (create("all", &format!("{own} --mode global")), "other services use 1, and all requests 1.5"),
-        (create("free", "--label gantry.owner=shop"), "service free has no limit; set --limit-cpu"),
+        (create("free", "--label gantry.team=shop"), "service free has no limit; set --limit-cpu"),
         (create("db", &format!("{own} --mount source=data,target=/data")), "volume-opt=size=SIZE"),
         (
             create("db", &format!("{own} --mount source=data,target=/data,volume-opt=size=2g")),
             "storage limit is 1GiB",
         ),
-        ("service update -d --label-rm gantry.owner web".to_owned(), "the current owner, shop, has a quota"),
+        ("service update -d --label-rm gantry.team web".to_owned(), "cannot change its team"),
     ] {
         has(&docker.fails(&line).err, &[reason]);
     }
@@ -121,7 +122,8 @@ fn shares(nodes: &Nodes) {
     // Queue both services before any capacity is available.
     for owner in ["small", "large"] {
         let flags = format!("--replicas 4 --reserve-memory {quarter} --constraint node.labels.pool==open");
-        docker.ok(&create(owner, &format!("--label gantry.owner={owner} {flags}")));
+        nodes.cli(1).ok(&format!("team create {owner}"));
+        docker.ok(&create(owner, &format!("--label gantry.team={owner} {flags}")));
     }
     docker.ok("node update --label-add pool=open node1");
     shows(nodes, "service ls --format {{.Name}}={{.Replicas}}", &["large=3/4", "small=1/4"]);

@@ -21,8 +21,9 @@ pub fn run() -> Result<(), String> {
         let grants: Vec<String> = (0..count).map(|one| format!("deployer,label=team={user}-{one}")).collect();
         own.call("POST", "gantry/users", &json!({"Name": format!("user{user}"), "Grants": grants}))?;
     }
-    (0..CONTAINERS).for_each(|_| drop(own.ok(&format!("create --label team=a {IMAGE}"))));
-    let scoped = own.at(Path::new(&nodes.cli(1).ok("socket create --only read,label=team=a")));
+    nodes.cli(1).ok("team create a");
+    (0..CONTAINERS).for_each(|_| drop(own.ok(&format!("create --label gantry.team=a {IMAGE}"))));
+    let scoped = own.at(Path::new(&nodes.cli(1).ok("socket create --only read,team=a")));
     let mut times = [(); 4].map(|()| Vec::new());
     for _ in 0..ROUNDS {
         for (side, docker) in [own, &scoped].into_iter().enumerate() {

@@ -209,7 +209,10 @@ fn users(nodes: &Nodes) {
     browse(nodes, "limited", &[]);
     assert_eq!(exec(nodes, "blog_web", "echo $LD_PRELOAD $(cat /run/secrets/key)"), "/none.so of bob");
     for kind in ["secret", "volume"] {
-        assert!(nodes.cli(1).ok(&format!("{kind} ls --filter label=team=a")).contains("of-bob"), "{kind}");
+        assert!(
+            nodes.cli(1).ok(&format!("{kind} ls --filter label=gantry.team=a")).contains("of-bob"),
+            "{kind}"
+        );
     }
 }
 
@@ -226,7 +229,8 @@ fn fleet(nodes: &Nodes) {
 /// Turns on access control, and returns the client of bob, who may only deploy for team a.
 fn limited_user(nodes: &Nodes) -> Docker {
     let password = b"a rather long password";
-    for user in ["ada --grant administrator", "bob --grant deployer,label=team=a"] {
+    nodes.cli(1).ok("team create a --allow use,kind=host-network,name=download");
+    for user in ["ada --grant administrator", "bob --grant deployer,team=a"] {
         let created = nodes.cli(1).with_input(&format!("user create {user} --password-stdin"), password);
         assert_eq!(created.code, 0, "{}", created.err);
     }
@@ -346,7 +350,7 @@ fn git_settings(nodes: &Nodes) {
     let spec = &bob.get("/gantry/resources/git-repository/blog").unwrap()["Spec"];
     let token = nodes.cli(1).get(&format!("/secrets/{}", spec["TokenSecret"].as_str().unwrap())).unwrap();
     assert_ne!(token["Spec"]["Name"], "blog_token_readonly");
-    assert_eq!(token["Spec"]["Labels"], json!({"team": "a"}));
+    assert_eq!(token["Spec"]["Labels"], json!({"gantry.team": "a"}));
     bob.ok("secret inspect blog_token_readonly");
 }
 
@@ -392,6 +396,6 @@ fn team(nodes: &Nodes) {
     browse_as(&bob, "team", &[]);
     assert_eq!(exec(nodes, "blog_app", "cat /note"), "of bob");
     for kind in ["job", "network"] {
-        assert!(cli.ok(&format!("{kind} ls --filter label=team=a")).contains("of-bob"), "{kind}");
+        assert!(cli.ok(&format!("{kind} ls --filter label=gantry.team=a")).contains("of-bob"), "{kind}");
     }
 }

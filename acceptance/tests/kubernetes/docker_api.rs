@@ -37,7 +37,8 @@ fn tenant() {
     let node = Node::first(Runtime::Daemon);
     node.start_runtime();
     let gantry = |socket: &str, line: &str| format!("{} -H {socket} {line}", nodes::gantry().display());
-    let create = "socket create ci --only deployer,label=team=ci --only all,kind=image,name=ci/*";
+    node.sh(&gantry("unix://$HOME/docker.sock", "team create ci"));
+    let create = "socket create ci --only deployer,team=ci --only all,kind=image,name=ci/*";
     let socket = node.sh(&gantry("unix://$HOME/docker.sock", create));
     let socket = format!("unix://{}", socket.trim().trim_start_matches("unix://"));
     node.sh("tar cf files.tar /etc/hostname");

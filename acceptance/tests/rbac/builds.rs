@@ -28,8 +28,8 @@ pub const CASES: &[Case<Fixture>] = &[
         .requires(fixtures::micromamba),
 ];
 
-const A: &str = "deployer,label=team=a";
-const B: &str = "deployer,label=team=b";
+const A: &str = "deployer,team=a";
+const B: &str = "deployer,team=b";
 
 /// Returns a Docker CLI with buildx and Compose that uses `client`'s socket and sends `headers`.
 fn buildx_with(site: &Fixture, client: &Docker, headers: &Value) -> Docker {
@@ -61,7 +61,8 @@ fn from_sample(rest: &str) -> Project {
 }
 
 fn team_of(site: &Fixture, image: &str) -> Value {
-    site.docker(1).get(&format!("images/{image}/json")).expect("an image")["Config"]["Labels"]["team"].clone()
+    site.docker(1).get(&format!("images/{image}/json")).expect("an image")["Config"]["Labels"]["gantry.team"]
+        .clone()
 }
 
 /// Returns the audit log entries after `since`.
@@ -73,7 +74,7 @@ fn audit(site: &Fixture, since: jiff::Timestamp) -> String {
 fn ways(site: &Fixture) {
     let since = jiff::Timestamp::now();
     let [buildx, classic, gantry] = clients(site, "a", A);
-    let project = from_sample("LABEL team=b\nCOPY . /app\nRUN cat /app/f >/g")
+    let project = from_sample("LABEL gantry.team=b\nCOPY . /app\nRUN cat /app/f >/g")
         .with("f", "built")
         .with(".dockerignore", "hidden")
         .with("hidden", "");
@@ -142,7 +143,7 @@ fn secrets(site: &Fixture) {
     project.build(&own_b, "-t of-b");
     assert_eq!(b.ok("run --rm of-b cat /seen"), "");
     // An exported cache is usable by any team that receives it.
-    let [c, ..] = clients(site, "c", "deployer,label=team=c");
+    let [c, ..] = clients(site, "c", "deployer,team=c");
     assert!(is_cached(&project.build(&c, &format!("-t of-c --cache-from type=local,src={cache}"))));
     // A cache that only names a layer does not give access to it.
     let blobs = std::fs::read_dir(format!("{cache}/blobs/sha256")).expect("the blobs");
@@ -151,7 +152,7 @@ fn secrets(site: &Fixture) {
             std::fs::remove_file(blob).expect("remove");
         }
     }
-    let [d, ..] = clients(site, "d", "deployer,label=team=d");
+    let [d, ..] = clients(site, "d", "deployer,team=d");
     project.build(&d, &format!("-t of-d --cache-from type=local,src={cache}"));
     assert_eq!(d.ok("run --rm of-d cat /seen"), "");
 
@@ -198,7 +199,7 @@ fn images(site: &Fixture) {
         ("FROM private", "--check", "use,kind=image"),
         ("FROM private", "--pull", "read,kind=image"),
         ("", &format!("-t mine -t {IMAGE}"), "update,kind=image"),
-        ("", "-t mine --label team=a", "create,kind=image,label=team=a"),
+        ("", "-t mine --label gantry.team=a", "create,kind=image,team=a"),
     ] {
         let project = if rest.starts_with("FROM") { Project::new(rest) } else { from_sample(rest) };
         refused(&gantry, &build(&project, flags), right);
@@ -233,14 +234,20 @@ fn steps(site: &Fixture) {
     ] {
         refused(&buildx, &build(&from_sample(step), flags), right);
     }
-    site.docker(1).ok("network create --label team=b theirs");
-    site.docker(1).ok(&format!("run -d --name other --label team=b {IMAGE}"));
+    site.create_teams(B);
+    site.docker(1).ok("network create --label gantry.team=b theirs");
+    site.docker(1).ok(&format!("run -d --name other --label gantry.team=b {IMAGE}"));
     refused(&classic, &build(&project, "--network theirs"), "use,kind=network,name=theirs");
     refused(&classic, &build(&project, "--network container:other"), "exec,kind=container,name=other");
     classic.ok("network create ours");
     classic.ok(&build(&project, "--network ours"));
     site.cli(1).ok("socket update a --only-add use,kind=host-network,name=host");
     site.settle();
+    has(
+        &project.try_build(&buildx, "--network host").err,
+        &["team a is not allowed to use host-network host"],
+    );
+    site.cli(1).ok("team update a --allow-add use,kind=host-network,name=host");
     project.build(&buildx, "--network host");
 }
 

@@ -28,10 +28,9 @@ pub const CASES: &[Case<Fixture>] = &[
         "one grant covers an existing application, and a viewer cannot check guesses of its secrets",
         one_application,
     ),
-    full("root cannot remove a team's label by accident, and nothing inherits it", root_changes),
-    full("containers keep the team's label when root deploys a file that has it", root_keeps_label),
+    full("root deploys a team's application only by naming the team", root_changes),
     full("root's rollback does not give a team the config of another", foreign_config),
-    full("a team cannot repeat the failed follower job of another", foreign_follower),
+    full("a grant that selects one job does not repeat its failed follower", foreign_follower),
     full("a release hides the jobs that a user may not read, and its rollback is refused", hidden_job),
     full("a refused command does not cancel the running deployment", refused_cancel),
     full("a grant for the names of an application's services covers the application", name_scope),
@@ -57,14 +56,15 @@ fn import_program(docker: &Docker, name: &str, program: &Path, script: &str) {
 
 fn traefik(site: &Fixture) {
     let tree = fixtures::conda(&["traefik=3.6.12"]);
-    let (root, socket) = (site.docker(1), site.socket("proxy", "read,label=team=a"));
+    let (root, socket) = (site.docker(1), site.socket("proxy", "read,team=a"));
     let flags = "--entrypoints.web.address=:80 --providers.docker.endpoint=unix:///api/docker.sock \
                  --providers.providersThrottleDuration=10ms --log.level=DEBUG";
     import_program(root, "traefik", &tree.join("bin/traefik"), &format!("exec /program {flags}"));
     let dir = socket.socket().parent().expect("a folder").display();
     let run = |name: &str, team: &str| {
-        let labels =
-            format!("-l team={team} -l traefik.http.routers.{name}.rule=PathPrefix(`/{name}`) --expose 80");
+        let labels = format!(
+            "-l gantry.team={team} -l traefik.http.routers.{name}.rule=PathPrefix(`/{name}`) --expose 80"
+        );
         root.ok(&format!("run -d --name {name} --hostname {name} {labels} {IMAGE}"));
     };
     let get = |name: &str| {
@@ -80,7 +80,7 @@ fn traefik(site: &Fixture) {
     // Traefik lists containers before subscribing to events, so it misses any that start in between.
     let listens = |mark: &str| {
         wait::until("Traefik follows the events", WAIT_TIMEOUT, || {
-            root.ok(&format!("run --rm -l team=a -l mark={mark} {IMAGE} busybox true"));
+            root.ok(&format!("run --rm -l gantry.team=a -l mark={mark} {IMAGE} busybox true"));
             let log = root.ok("logs proxy");
             let has_heard = |line: &str| line.contains("Provider event received") && line.contains(mark);
             wait::that(log.lines().any(has_heard), log.lines().next_back().unwrap_or_default())
@@ -134,7 +134,7 @@ os._exit(0)
 
 fn testcontainers(site: &Fixture) {
     use std::io::{BufRead, BufReader, Write};
-    let (root, socket) = (site.docker(1), site.socket("ci", "all,label=team=ci"));
+    let (root, socket) = (site.docker(1), site.socket("ci", "all,team=ci"));
     let client = || forky::docker().join("usr/bin/docker");
     match std::env::var_os("GANTRY_RYUK") {
         Some(ryuk) => import_program(root, "reaper", Path::new(&ryuk), "exec /program"),
@@ -156,8 +156,8 @@ fn testcontainers(site: &Fixture) {
     }
     succeeds(&docker::answer(wait::finish(&mut test).expect("Python")));
     wait::until("the reaper has tidied up", WAIT_TIMEOUT, || {
-        let things =
-            ["network ls", "volume ls", "images"].map(|list| root.ok(&format!("{list} -q -f label=team=ci")));
+        let things = ["network ls", "volume ls", "images"]
+            .map(|list| root.ok(&format!("{list} -q -f label=gantry.team=ci")));
         let left = root.ok("ps -a --format {{.Names}}") + &things.concat();
         wait::that(left == "other", left)
     });
@@ -177,7 +177,7 @@ volumes:
 ";
 
 fn applications(site: &Fixture) {
-    let socket = site.socket("ci", "deployer,label=team=ci");
+    let socket = site.socket("ci", "deployer,team=ci");
     let compose = acceptance::docker::compose();
     let (good, bad) = (site.path("good.yml"), site.path("bad.yml"));
     std::fs::write(&good, APPLICATION).expect("a file");
@@ -282,72 +282,47 @@ configs: {{pages: {{file: pages}}}}"
 
 fn root_changes(site: &Fixture) {
     let (root, file) = (site.cli(1), site.path("compose.yaml"));
-    let team = root.at(site.socket("a", "deployer,label=team=a").socket());
-    let write = |page: &str, labels: &str| {
-        let web = format!("{{image: '{IMAGE}', configs: [page], deploy: {{labels: [{labels}]}}}}");
-        let text = format!("name: blog\nservices: {{web: {web}}}\nconfigs: {{page: {{content: {page}}}}}");
+    let team = root.at(site.socket("a", "deployer,team=a").socket());
+    let write = |page: &str, more: &str| {
+        let web = format!("{{image: '{IMAGE}', configs: [page]}}");
+        let text =
+            format!("name: blog\nservices: {{web: {web}}}\nconfigs: {{page: {{content: {page}}}}}\n{more}");
         std::fs::write(&file, text).expect("a file");
     };
     let up = format!("up -f {}", file.display());
-    let owner = || site.docker(1).ok("service inspect --format {{.Spec.Labels.team}} blog_web");
+    let team_of = || site.docker(1).inspect("blog_web")["Spec"]["Labels"]["gantry.team"].clone();
     for page in ["one", "two"] {
         write(page, "");
         team.ok(&up);
     }
-    for line in [up.as_str(), "compose -p blog restart", "compose -p blog stop", "compose -p blog start"] {
+    for line in
+        ["compose -p blog restart", "compose -p blog stop", "compose -p blog start", "rollback -p blog 1"]
+    {
         root.ok(line);
-        assert_eq!(owner(), "a", "{line}");
+        assert_eq!(team_of(), "a", "{line}");
     }
-    let refusal = ["remove the label team=a from blog_web", "lose access", "--label-rm team blog_web"];
-    has(&root.fails(&format!("{up} --force-recreate")).err, &refusal);
-    root.ok("rollback -p blog 1");
-    assert_eq!(owner(), "a");
 
     write("three", "");
-    let configs = root.ok("config ls -q");
+    let (configs, refusal) =
+        (root.ok("config ls -q"), ["application blog belongs to team a", "x-gantry.team"]);
     has(&root.fails(&format!("{up} --dry-run")).err, &refusal);
     has(&root.fails(&up).err, &refusal);
     assert_eq!(root.ok("config ls -q"), configs, "nothing was created");
 
-    let visible = team.ok("config ls -q");
-    write("three", "team=b");
+    write("three", "x-gantry: {team: a}");
     root.ok(&up);
-    assert_eq!((owner().as_str(), team.ok("config ls -q")), ("b", visible));
-
-    site.socket("b", "deployer,label=team=b");
-    has(&root.fails("rollback -p blog 1").err, &["remove the label team=b from blog_web", "gantry up"]);
-    assert_eq!(owner(), "b");
-    root.ok("down -p blog");
-}
-
-fn root_keeps_label(site: &Fixture) {
-    let (root, file) = (site.cli(1), site.path("compose.yaml"));
-    let team = root.at(site.socket("a", "deployer,label=team=a").socket());
-    let write = |more: &str| {
-        let text = format!("name: blog\nservices: {{web: {{image: '{IMAGE}', {more}}}}}");
-        std::fs::write(&file, text).expect("a file");
-    };
-    let up = format!("up -f {}", file.display());
-    write("");
+    let (container, releases) = (team.ok("compose -p blog ps -q"), root.ok("releases -q -p blog"));
+    assert_eq!(team.ok("compose -p blog exec -T web cat /page"), "three");
+    write("three", "");
     team.ok(&up);
-    // `ps` lists the containers of one node.
-    write("hostname: second, deploy: {labels: [team=a], placement: {constraints: [node.hostname == node1]}}");
-    root.ok(&up);
-    assert_eq!(team.ok("compose -p blog exec -T web cat /etc/hostname"), "second");
-    let container = site.docker(1).ok("ps -q --latest");
-    assert!(!container.is_empty());
-
-    root.ok(&up);
-    assert_eq!(root.ok("releases -q -p blog"), "2\n1");
-    root.ok(&format!("{up} --scale web=2"));
-    let visible = team.ok("ps -q");
-    assert!(visible.lines().count() == 2 && visible.contains(&container), "{container}: {visible}");
+    assert_eq!((team.ok("compose -p blog ps -q"), root.ok("releases -q -p blog")), (container, releases));
     root.ok("down -p blog");
+    assert_eq!(root.ok("config ls -q"), "");
 }
 
 fn foreign_config(site: &Fixture) {
-    let [a, b] = ["a", "b"]
-        .map(|team| site.cli(1).at(site.socket(team, &format!("deployer,label=team={team}")).socket()));
+    let [a, b] =
+        ["a", "b"].map(|team| site.cli(1).at(site.socket(team, &format!("deployer,team={team}")).socket()));
     let file = site.path("compose.yaml");
     a.ok("config create page /etc/passwd");
     for configs in ["[page]", "[]"] {
@@ -364,15 +339,15 @@ fn foreign_config(site: &Fixture) {
         &["the release's config page was removed", "gantry up"],
     );
     b.ok("config create page /etc/passwd");
-    has(&site.cli(1).fails("rollback -p blog 1").err, &["recreated with a different owner"]);
+    has(&site.cli(1).fails("rollback -p blog 1").err, &["config page belongs to team b"]);
     a.ok("down -p blog");
 }
 
 fn foreign_follower(site: &Fixture) {
     let root = site.cli(1);
-    root.ok(&format!("job create --name first -l team=a --schedule @yearly {IMAGE} busybox true"));
-    root.ok(&format!("job create --name second -l team=b --after first {IMAGE} busybox false"));
-    let operator = site.socket("operator", "operator,label=team=a");
+    root.ok(&format!("job create --name first -l part=a --schedule @yearly {IMAGE} busybox true"));
+    root.ok(&format!("job create --name second -l part=b --after first {IMAGE} busybox false"));
+    let operator = site.socket("operator", "operator,label=part=a");
     operator.call("POST", "gantry/jobs/first/run", &Value::Null).expect("a run");
     wait::until("the follower has failed", WAIT_TIMEOUT, || {
         let run = site.docker(1).get("gantry/jobs/second/runs/last")?;

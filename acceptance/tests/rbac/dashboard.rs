@@ -33,9 +33,9 @@ otto:$2b$05$TfxnrIatcOaumwlwEeQn9u.LomZ392I.m.038r5J/60SYLAWgC4ie
 const WHOAMI: &str = "/api/here/gantry/whoami";
 
 fn the_dashboard_acts_as_its_user_on_every_node(site: &Fixture) {
-    let token = site.token("paula", "operator,label=team=a");
+    let token = site.token("paula", "operator,team=a");
     for team in ["a", "b"] {
-        site.docker(2).ok(&format!("create --name of-{team} --label team={team} {IMAGE}"));
+        site.docker(2).ok(&format!("create --name of-{team} --label gantry.team={team} {IMAGE}"));
     }
     let stranger = WebClient::new(site, 1, "127.0.1.1");
     answers(
@@ -112,10 +112,11 @@ impl LiveStream {
 }
 
 fn the_dashboard_shows_live_what_may_be_read_now(site: &Fixture) {
-    site.token("paula", "viewer,label=team=a");
+    site.token("paula", "viewer,team=a");
     let [_, other] = ["a", "b"].map(|team| {
-        site.docker(1)
-            .ok(&format!("service create -d --no-resolve-image --name of-{team} --label team={team} {IMAGE}"))
+        site.docker(1).ok(&format!(
+            "service create -d --no-resolve-image --name of-{team} --label gantry.team={team} {IMAGE}"
+        ))
     });
     wait::until("the other team's task", WAIT_TIMEOUT, || {
         wait::that(!site.docker(1).ok("service ps -q of-b").is_empty(), "none")
@@ -126,9 +127,10 @@ fn the_dashboard_shows_live_what_may_be_read_now(site: &Fixture) {
     let first = live.next().expect("a picture");
     has(&first, &["of-a", r#""User":"paula""#, "read,kind=system"]);
     assert!(!first.contains(&other), "{first}");
-    site.cli(1).ok("user update paula --grant-add viewer,label=team=b");
+    site.create_teams("team=b");
+    site.cli(1).ok("user update paula --grant-add viewer,team=b");
     live.until("of-b");
-    site.cli(1).ok("user update paula --grant-rm viewer,label=team=b");
+    site.cli(1).ok("user update paula --grant-rm viewer,team=b");
     live.until(r#""Gone":["#);
     site.cli(1).ok(&format!("token rm {}", session.split('_').nth(1).expect("an id")));
     live.ends();
@@ -199,7 +201,7 @@ fn the_dashboards_old_passwords_need_a_user(site: &Fixture) {
 fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
     const FAILED: &str = r#"{"Type":"failed","#;
     const SUCCEEDED: &str = r#"{"Type":"succeeded"}"#;
-    site.token("paula", "deployer,label=team=a");
+    site.token("paula", "deployer,team=a");
     let web = WebClient::new(site, 1, "127.0.1.5");
     let (paula, admin) = (web.as_user("paula"), web.as_user("admin"));
     let deploy = |who: &WebClient<'_>, file: &str| {
@@ -239,7 +241,7 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
     assert_eq!(site.docker(1).ok("service ls -q"), "");
     has(&deploy(&paula, &service("")), &[SUCCEEDED]);
     let spec = || site.docker(1).ok("service inspect shop_web");
-    has(&spec(), &[r#""team": "a""#]);
+    has(&spec(), &[r#""gantry.team": "a""#]);
 
     // The file of a release is only the client's word, so a redeployment must not use it.
     let mut request = json!({"Generation": 1, "ReleaseSource": "api"});
@@ -250,6 +252,6 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
     answers(&paula.dashboard("POST", "/api/here/gantry/applications/shop/deploy", &request), 202, "");
     let redeploy = json!({"Name": "shop", "Act": "redeploy", "Release": 2});
     has(&admin.dashboard("POST", "/deploy", &redeploy).body, &[SUCCEEDED]);
-    has(&spec(), &["admitted", r#""team": "a""#]);
+    has(&spec(), &["admitted", r#""gantry.team": "a""#]);
     assert!(!spec().contains("/host"), "{}", spec());
 }

@@ -28,21 +28,22 @@ const SERVICE: &str = "service create -d --no-resolve-image";
 
 /// Returns scoped Docker clients for teams a and b.
 fn teams(site: &Fixture) -> [Docker; 2] {
-    ["a", "b"].map(|team| site.socket(team, &format!("deployer,label=team={team}")))
+    ["a", "b"].map(|team| site.socket(team, &format!("deployer,team={team}")))
 }
 
 fn cluster_volumes(site: &Fixture) {
     let ([a, b], create) = (teams(site), "volume create --driver disks --type mount");
-    site.docker(1).ok(&format!("{create} --label team=b store"));
+    site.cli(1).ok("team update b --allow-add use,kind=plugin,name=disks");
+    site.docker(1).ok(&format!("{create} --label gantry.team=b store"));
     refused(&a, &format!("{create} mine"), "use,kind=plugin,name=disks");
     assert_eq!([a.ok("volume ls -q"), b.ok("volume ls -q")], ["", "store"]);
     refused(&a, "volume rm store", "delete,kind=volume");
     let update = a.call("PUT", "volumes/store?version=0", &json!({"Spec": {"Availability": "drain"}}));
     has(&update.unwrap_err(), &["delete,kind=volume"]);
     let mount = |source: &str| format!("{SERVICE} --mount type=cluster,src={source},dst=/d {IMAGE}");
-    for source in ["store", "later", "group:g", "{{.Service.Name}}"] {
-        refused(&a, &mount(source), "use,kind=volume");
-    }
+    refused(&a, &mount("store"), "use,kind=volume");
+    a.ok(&mount("{{.Service.Name}}").replace("--mount", "--name store --mount"));
+    shows(&a, "service ps --no-trunc store", "cluster volume store belongs to another team");
     b.ok(&mount("store"));
     b.ok("volume update --availability pause store");
     succeeds(&b.with_input("secret create key -", b"theirs"));
@@ -55,16 +56,16 @@ fn backups(site: &Fixture) {
     let dir = site.path("backups");
     std::fs::create_dir(&dir).expect("create a directory");
     site.cli(1).ok(&format!("backup init --password-file {0}.password {0}", dir.display()));
-    let ([team, _], named) = (teams(site), site.socket("c", "deployer,name=c_*"));
-    site.cli(1).ok("socket update c --only-add read,use,kind=image");
-    let create = |name: &str, labels: &str| format!("{SERVICE} --name {name} {labels} {IMAGE}");
-    assert!(team.fails(&create("db", "-l gantry.backup=true")).err.contains("selects the service by name"));
-    team.ok(&create("db", ""));
-    assert!(team.get("gantry/services/db/backups").is_err());
-    team.fails("service update -d --label-add gantry.backup.keep-last=1 db");
-    site.docker(1).ok("service update -d --label-add gantry.backup=true db");
-    team.ok("service update -d --label-add gantry.backup.keep-last=1 db");
-    named.ok(&create("c_db", "-l gantry.backup=true"));
+    let [team, other] = teams(site);
+    let create = format!("{SERVICE} --name db -l gantry.backup=true --mount src=data,dst=/data {IMAGE}");
+    team.ok(&create);
+    site.cli(1).at(team.socket()).ok("backup create db");
+    assert!(other.get("gantry/services/db/backups").is_err());
+    team.ok("service rm db");
+    let create = create.replace("src=data", "src=more");
+    has(&other.fails(&create).err, &["has backups, which belong to another team"]);
+    has(&site.docker(1).fails(&create).err, &["has backups, which belong to team a"]);
+    team.ok(&create);
     let restore = team.call("POST", "gantry/services/db/restore", &json!({}));
     has(&restore.unwrap_err(), &["the permission administrator is missing"]);
 }
@@ -83,9 +84,11 @@ fn volume_names(site: &Fixture) {
         });
     };
     root.ok(&create("db", ""));
-    task_shows("db", "restricted to the label team=a");
+    task_shows("db", "volume data-1 belongs to another team");
     assert_eq!(root.ok("ps -aq"), "");
-    root.ok(&create("shared", ",volume-label=team=a"));
+    root.ok("service rm db");
+    site.cli(1).ok("team update default --allow-add use,kind=volume,team=a,name=data-1");
+    root.ok(&create("shared", ""));
     team.ok(&create("own", ""));
     wait::until("both run", WAIT_TIMEOUT, || {
         wait::that(root.ok("ps -q").lines().count() == 2, root.ok("ps"))
@@ -164,7 +167,8 @@ fn host(site: &Fixture) {
     );
 
     // A team cannot use privileges that root gave to a container unless it has the matching permission.
-    site.docker(1).ok(&format!("run -d --name given -l team=a -v /etc:/e:ro {IMAGE}"));
+    site.cli(1).ok("team update a --allow-add read,kind=host-mount,name=/etc");
+    site.docker(1).ok(&format!("run -d --name given -l gantry.team=a -v /etc:/e:ro {IMAGE}"));
     a.ok(&format!("run -d --name own {IMAGE}"));
     refused(&a, "exec --privileged own busybox true", "use,kind=privileged");
     for line in
@@ -191,7 +195,7 @@ fn neighbours(site: &Fixture) {
     b.ok(&format!("create --name idle -v spare:/data {IMAGE}"));
     b.ok("network create unused");
     a.ok(&format!("run -d --name own -v mine:/data {IMAGE}"));
-    assert_eq!(a.ok("ps -a --format {{.Names}}:{{.Labels}}"), "own:team=a");
+    assert_eq!(a.ok("ps -a --format {{.Names}}:{{.Labels}}"), "own:gantry.team=a");
     assert_eq!(a.ok("ps --last 1 --format {{.Names}}"), "own");
     assert_eq!(a.ok("volume ls -q"), "mine");
     assert_eq!(a.ok("network ls --format {{.Name}}"), "bridge\nhost\nnone");
@@ -204,7 +208,7 @@ fn neighbours(site: &Fixture) {
         ("export db", "exec,kind=container"),
         ("commit db", "exec,kind=container"),
         ("volume rm spare", "delete,kind=volume"),
-        ("volume create store", "create,kind=volume,name=store"),
+        ("volume create store", "the name of volume store is in use"),
         ("network connect theirs own", "use,kind=network,name=theirs"),
         ("network disconnect theirs db", "update,kind=container"),
         ("network rm unused", "read,kind=network"),
@@ -215,7 +219,7 @@ fn neighbours(site: &Fixture) {
     }
     for (flags, right) in [
         ("-v store:/x", "use,kind=volume,name=store"),
-        ("--mount src=store,dst=/x,volume-label=team=a", "use,kind=volume,name=store"),
+        ("--mount src=store,dst=/x,volume-label=gantry.team=a", "use,kind=volume,name=store"),
         ("--volumes-from db", "exec,kind=container"),
         ("--network container:db", "exec,kind=container"),
         ("--pid container:db", "exec,kind=container"),
@@ -287,9 +291,10 @@ fn tasks(site: &Fixture) {
     let exec =
         site.socket_on(2, "a").call("POST", &format!("containers/{task}/exec"), &json!({"Cmd": ["x"]}));
     has(&exec.unwrap_err(), &["exec,kind=container,name=db.1"]);
-    for (flags, right) in
-        [("--network theirs", "kind=network"), ("-l gantry.http.host=B.test", "update,kind=service,name=db")]
-    {
+    for (flags, right) in [
+        ("--network theirs", "kind=network"),
+        ("-l gantry.http.host=B.test", "another team has the hostname b.test"),
+    ] {
         has(&own.fails(&format!("{SERVICE} {flags} {IMAGE}")).err, &[right]);
     }
     let key = site.docker(1).ok("secret inspect -f {{.ID}} key");
@@ -310,12 +315,13 @@ fn tasks(site: &Fixture) {
         a.ok(&format!(
             "{SERVICE} --name {name} {far} --restart-condition none --mount src={source},dst=/data {IMAGE}"
         ));
-        shows(&a, &format!("service ps --no-trunc {name}"), "volume store belongs to another owner");
+        shows(&a, &format!("service ps --no-trunc {name}"), "volume store belongs to another team");
     }
 
-    let operator = site.socket("operator", "operator,label=team=a");
+    let operator = site.socket("operator", "operator,team=a");
     operator.ok("service scale -d web=2");
     refused(&operator, "service update -d --no-resolve-image --args other web", "update,kind=service");
+    site.cli(1).ok("team update a --allow-add use,kind=capability");
     site.docker(1).ok("service update -d --no-resolve-image --cap-add SYS_ADMIN web");
     refused(&a, "service update -d --no-resolve-image --args other web", "use,kind=capability");
     a.ok("service update -d --no-resolve-image --cap-drop SYS_ADMIN web");
@@ -349,13 +355,13 @@ fn later(site: &Fixture) {
     running(site, 1, "future", 1);
     a.ok("service scale -d companion=1");
     for name in ["link", "image", "mount", "init", "companion"] {
-        shows(&a, &format!("service ps --no-trunc {name}"), "belongs to another owner");
+        shows(&a, &format!("service ps --no-trunc {name}"), "belongs to another team");
     }
     let plan = r#"gantry.plan.steal={"phases":[{"steps":[{"job":{"image":"theirs:1"}}]}]}"#;
     a.ok(&format!("{SERVICE} --name job --constraint node.hostname==node2 -l {plan} {IMAGE}"));
     running(site, 1, "job", 1);
     let error = site.cli(1).at(a.socket()).fails("plan start job steal").err;
-    has(&error, &["belongs to another owner"]);
+    has(&error, &["belongs to another team"]);
 }
 
 fn init_container_limits(site: &Fixture) {
@@ -374,14 +380,18 @@ fn orders(site: &Fixture) {
     site.cli(1).at(b.socket()).ok(&format!("job create --name nightly --schedule @yearly {IMAGE}"));
     let tcp = "-l traefik.tcp.routers.x.rule=HostSNI(`b.test`) -l traefik.tcp.routers.x.tls=true -l traefik.tcp.services.x.loadbalancer.server.port=80";
     for (flags, right) in [
-        (tcp, "update,kind=service,name=shop_web"),
-        ("-l gantry.http.host=x.w.test", "update,kind=service,name=wild"),
-        ("-l gantry.job.after=nightly", "read,kind=job,name=nightly"),
+        (tcp, "a service of another team has the hostname b.test"),
+        ("-l gantry.http.host=x.w.test", "a service of another team has the hostname x.w.test"),
+        ("-l gantry.job.after=nightly", "job nightly belongs to another team"),
+        ("-l com.docker.stack.namespace=shop", "the name of application shop is in use"),
+    ] {
+        has(&a.fails(&format!("{SERVICE} {flags} {IMAGE}")).err, &[right]);
+    }
+    for (flags, right) in [
         (
             "-l gantry.scale.max=2 -l gantry.scale.metric=http://127.0.0.1:1/ -l gantry.scale.metric-each=1",
             "use,kind=host-network",
         ),
-        ("--container-label gantry.owner=shop", "create,kind=service,label=gantry.owner=shop"),
         ("--generic-resource gpu=1", "use,kind=device,name=gpu"),
     ] {
         refused(&a, &format!("{SERVICE} {flags} {IMAGE}"), right);
@@ -412,7 +422,7 @@ fn orders(site: &Fixture) {
         let request = json!({"ReleaseSource": "test", "Services": {"web": {"Spec": spec}}});
         a.call("POST", &format!("gantry/applications/{application}/deploy"), &request).unwrap_err()
     };
-    has(&deploy("shop", json!({"Image": IMAGE})), &["update,kind=service,name=shop_web"]);
+    has(&deploy("shop", json!({"Image": IMAGE})), &["the name of application shop is in use"]);
     has(
         &deploy("own", json!({"Image": IMAGE, "Mounts": [{"Type": "bind", "Source": "/", "Target": "/h"}]})),
         &["use,kind=host-mount"],
@@ -422,11 +432,6 @@ fn orders(site: &Fixture) {
         "config create -l gantry.release=1 -l com.docker.stack.namespace=own own /etc/passwd",
         "create,kind=setting",
     );
-    refused(
-        &a,
-        &format!("{SERVICE} -l com.docker.stack.namespace=shop {IMAGE}"),
-        "update,kind=service,name=shop_web",
-    );
     refused(&a, &format!("{SERVICE} -l gantry.http.host=*.test {IMAGE}"), "update,kind=service is missing");
     a.ok("config create plain /etc/passwd");
     let relabelled = json!({"Name": "plain", "Labels": {"gantry.release": "1"}});
@@ -435,27 +440,19 @@ fn orders(site: &Fixture) {
 
 fn labels(site: &Fixture) {
     let [a, b] = teams(site);
-    refused(&a, &format!("create -l team=b {IMAGE}"), "create,kind=container,label=team=b");
-    refused(&a, "volume create --label team=b v", "create,kind=volume,label=team=b");
-    refused(
-        &a,
-        &format!("{SERVICE} -l gantry.owner=shop {IMAGE}"),
-        "create,kind=service,label=gantry.owner=shop",
-    );
-    a.ok(&format!("{SERVICE} --name web --replicas 0 --container-label team=b {IMAGE}"));
-    let teams =
-        "service inspect -f {{.Spec.Labels.team}}{{.Spec.TaskTemplate.ContainerSpec.Labels.team}} web";
-    assert_eq!(a.ok(teams), "aa");
-    refused(&a, "service update -d --label-add team=b web", "update,kind=service,label=team=b");
-    a.ok("service update -d --label-rm team --container-label-rm team web");
-    assert_eq!(a.ok(teams), "aa");
-    site.docker(1).ok("service update -d --label-add team=b web");
-    assert_eq!(b.ok(teams), "bb");
-    has(
-        &a.call("POST", "services/web/update?version=1", &json!({"Name": "web", "Labels": {"team": "a"}}))
-            .unwrap_err(),
-        &["update,kind=service"],
-    );
+    refused(&a, &format!("create -l gantry.team=b {IMAGE}"), "create,kind=container,team=b");
+    refused(&a, "volume create --label gantry.team=b v", "create,kind=volume,team=b");
+    has(&a.fails(&format!("{SERVICE} --container-label gantry.team=b {IMAGE}")).err, &["belong to its team"]);
+    a.ok(&format!("{SERVICE} --name web --replicas 0 {IMAGE}"));
+    refused(&a, "service update -d --label-add gantry.team=b web", "update,kind=service,team=b");
+    a.ok("service update -d --label-rm gantry.team web");
+    for flags in ["--label-add gantry.team=b", "--label-rm gantry.team"] {
+        has(
+            &site.docker(1).fails(&format!("service update -d {flags} web")).err,
+            &["cannot change its team"],
+        );
+    }
+    assert_eq!(a.ok("service ls --format {{.Name}}") + &b.ok("service ls -q"), "web");
 
     // Gantry keeps certificates in secrets and configs, and identifies task containers by labels.
     for line in [
@@ -473,7 +470,7 @@ fn labels(site: &Fixture) {
         );
         Image::new(&image::server_rootfs()).change(&format!("LABEL {label}")).import(&a, "sly");
         let made = a.ok("create sly /sample-server");
-        assert_eq!(a.inspect(&made)["Config"]["Labels"], json!({"team": "a"}));
+        assert_eq!(a.inspect(&made)["Config"]["Labels"], json!({"gantry.team": "a"}));
     }
 }
 
@@ -510,7 +507,7 @@ fn sockets(site: &Fixture) {
 
     // A user's socket has the intersection of the user's and the socket's permissions, and is removed with
     // the user.
-    let carol = site.user("carol", "viewer,label=team=a create,kind=socket");
+    let carol = site.user("carol", "viewer,team=a create,kind=socket");
     has(
         &carol.fails("socket create hers --only read").err,
         &["through a socket. To manage sockets, log in first"],
@@ -531,7 +528,7 @@ fn sockets(site: &Fixture) {
 
 fn images(site: &Fixture) {
     let [a, b] = teams(site);
-    Image::new(&image::server_rootfs()).change("LABEL team=a").import(&b, "theirs:1");
+    Image::new(&image::server_rootfs()).change("LABEL gantry.team=a").import(&b, "theirs:1");
     let id = b.ok("image inspect -f {{.Id}} theirs:1");
     assert_eq!(a.ok("images --format {{.Repository}}"), "sample");
     a.ok(&format!("create --name own {IMAGE}"));
@@ -557,8 +554,8 @@ fn images(site: &Fixture) {
         refused(&a, line, right);
     }
     // `--change` can neither override nor suppress the team's ownership label.
-    a.ok_args(&["commit", "-c", "LABEL team=b", "-c", "CMD sh \\", "own", "mine:3"]);
-    assert_eq!(a.ok("image inspect -f {{.Config.Labels.team}} mine:3"), "a");
+    a.ok_args(&["commit", "-c", "LABEL gantry.team=b", "-c", "CMD sh \\", "own", "mine:3"]);
+    assert_eq!(a.inspect("mine:3")["Config"]["Labels"]["gantry.team"], "a");
     a.ok("tag mine:1 mine:2");
     a.ok("rm own");
     a.ok("image prune -af");

@@ -14,13 +14,12 @@ pub const CASES: &[Case<Fixture>] = &[
     full("root's rollback does not give a team the host name of another", rollback),
     full("promoting or aborting an update needs permission to update the service", promotion),
     full("only administrators control the ingress configuration and its auth servers", ingress_config),
-    full("routes do not cross teams within an application", shared_application),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
 
 fn owned(site: &Fixture) {
-    let (a, b) = (site.socket("a", "deployer,label=team=a"), site.socket("b", "deployer,label=team=b"));
+    let (a, b) = (site.socket("a", "deployer,team=a"), site.socket("b", "deployer,team=b"));
     let create = |name: &str, flags: &str| {
         format!(
             "{SERVICE} --name {name} --constraint node.hostname=={} -l gantry.function=stdio \
@@ -50,16 +49,15 @@ fn owned(site: &Fixture) {
 
 fn counted(site: &Fixture) {
     let cli = site.cli(1);
+    cli.ok("team create calls");
     cli.ok("quota create calls --memory 64m");
     let create = |at_once: u8| {
         let function = format!(
             "-l gantry.function=stdio -l gantry.function.warm=1 -l gantry.function.at-once={at_once}"
         );
         cli.try_run(
-            format!(
-                "{SERVICE} --name f{at_once} -l gantry.owner=calls --limit-memory 32m {function} {IMAGE}"
-            )
-            .split(' '),
+            format!("{SERVICE} --name f{at_once} -l gantry.team=calls --limit-memory 32m {function} {IMAGE}")
+                .split(' '),
         )
     };
     has(&create(2).err, &["quota of calls exceeded: memory limit"]);
@@ -69,7 +67,7 @@ fn counted(site: &Fixture) {
 }
 
 fn doors(site: &Fixture) {
-    let (a, b) = (site.socket("a", "deployer,label=team=a"), site.socket("b", "deployer,label=team=b"));
+    let (a, b) = (site.socket("a", "deployer,team=a"), site.socket("b", "deployer,team=b"));
     let create = |name: &str, flags: &str| format!("{SERVICE} --replicas 0 --name {name} {flags} {IMAGE}");
     let login = |name: &str, host: &str| {
         format!("-l traefik.http.middlewares.{name}.forwardauth.address=http://{host}/")
@@ -78,19 +76,25 @@ fn doors(site: &Fixture) {
     b.ok(&create("shop_web", &format!("{route} {}", login("login", "auth"))));
     for (name, flags, reason) in [
         ("x", login("own", "127.0.0.1:1"), "use,kind=host-network"),
-        ("x", login("own", "shop_web"), "name=shop_web"),
+        ("x", login("own", "shop_web"), "another team would receive forwardauth requests"),
+        (
+            "x",
+            "-l traefik.http.routers.x.rule=Host(`x.test`) -l traefik.http.routers.x.middlewares=login"
+                .to_owned(),
+            "has the middleware login",
+        ),
         ("x", login("LOGIN", "mine"), "has the middleware login"),
         ("x", login("later", "mine"), "has the middleware later"),
         ("shop_auth", String::new(), "would send forwardauth requests to shop_auth"),
         ("auth", String::new(), "would send forwardauth requests to auth"),
     ] {
-        has(&a.fails(&create(name, &flags)).err, &["permission denied", reason]);
+        has(&a.fails(&create(name, &flags)).err, &[reason]);
     }
     a.ok(&create("blog_web", &login("own", "door")));
     a.ok(&create("blog_door", ""));
     b.ok(&create("shop_auth", ""));
     // A host pattern set by an administrator does not authorize other patterns.
-    site.docker(1).ok(&create("wild", "-l team=a -l gantry.http.host=*.a.test"));
+    site.docker(1).ok(&create("wild", "-l gantry.team=a -l gantry.http.host=*.a.test"));
     a.ok("service update -d --label-add gantry.http.port=81 wild");
     refused(
         &a,
@@ -100,8 +104,8 @@ fn doors(site: &Fixture) {
 }
 
 fn tls_domains(site: &Fixture) {
-    let team = site.socket("a", "deployer,label=team=a");
-    let (create, router) = (format!("{SERVICE} --replicas 0 -l team=a"), "traefik.http.routers.x");
+    let team = site.socket("a", "deployer,team=a");
+    let (create, router) = (format!("{SERVICE} --replicas 0 -l gantry.team=a"), "traefik.http.routers.x");
     let main = format!("-l {router}.tls.domains[0].main=a.test {IMAGE}");
     site.docker(1).ok(&format!("{create} --name wild -l {router}.rule=HostRegexp(`^a-.+$`) {main}"));
     team.ok(&format!("{create} --name fixed -l {router}.rule=Host(`a.test`) {main}"));
@@ -113,7 +117,7 @@ fn tls_domains(site: &Fixture) {
 }
 
 fn ingress_config(site: &Fixture) {
-    let (a, b) = (site.socket("a", "deployer,label=team=a"), site.socket("b", "deployer,label=team=b"));
+    let (a, b) = (site.socket("a", "deployer,team=a"), site.socket("b", "deployer,team=b"));
     let (root, team) = (site.cli(1), site.cli(1).at(a.socket()));
     root.ok("ingress middleware set login forwardauth.address=http://sso/?key=hunter2");
     has(&root.ok("ingress inspect"), &["hunter2"]);
@@ -129,41 +133,16 @@ fn ingress_config(site: &Fixture) {
     let login = |name: &str| {
         format!("--network common -l traefik.http.middlewares.{name}.forwardauth.address=http://{name}/")
     };
+    root.ok("team update default --allow-add use,kind=network,team=b,name=common");
     root.ok(&create("theirs", &login("first").replace("common", "name=common,alias=second")));
     has(&b.fails(&create("x", "--network name=common,alias=first")).err, &["to a network alias of x"]);
     has(&b.fails(&create("x", &login("second"))).err, &["through its network alias"]);
     b.ok(&create("x", "--network name=common,alias=third"));
 }
 
-fn shared_application(site: &Fixture) {
-    let a = site.socket("a", "deployer,label=team=a");
-    let backend = |name: &str| format!("traefik.http.services.{name}.loadbalancer.server.port=80");
-    let route = |name: &str| format!("traefik.http.routers.main.service={name}");
-    for (name, labels) in [
-        ("blog", "-l team=a".to_owned()),
-        ("assets", format!("-l team=a -l {}", backend("assets"))),
-        ("admin", format!("-l team=b -l {} -l {}", backend("admin"), route("later"))),
-    ] {
-        let application = "-l com.docker.stack.namespace=mixed";
-        site.docker(1)
-            .ok(&format!("{SERVICE} --replicas 0 --name mixed_{name} {application} {labels} {IMAGE}"));
-    }
-    let add = |label: String| format!("service update -d --label-add {label} mixed_blog");
-    has(&a.fails(&add(route("Admin@docker"))).err, &["defines the Traefik service admin"]);
-    has(&a.fails(&add(backend("later"))).err, &["routes to the Traefik service later"]);
-    a.ok(&add(route("assets")));
-
-    // An administrator does not complete a team's route by accident, whether by a transfer or a new service.
-    let conflict = ["mixed_blog cannot route to the Traefik service", "has another owner"];
-    has(&site.docker(1).fails("service update -d --label-add team=b mixed_assets").err, &conflict);
-    a.ok(&add(route("billing")));
-    let billing = format!("{SERVICE} --name mixed_billing -l com.docker.stack.namespace=mixed");
-    has(&site.docker(1).fails(&format!("{billing} -l {} {IMAGE}", backend("billing"))).err, &conflict);
-}
-
 fn rollback(site: &Fixture) {
     let (root, file) = (site.cli(1), site.path("compose.yaml"));
-    let (a, b) = (site.socket("a", "deployer,label=team=a"), site.socket("b", "deployer,label=team=b"));
+    let (a, b) = (site.socket("a", "deployer,team=a"), site.socket("b", "deployer,team=b"));
     for host in ["old.test", "new.test"] {
         let web = format!("{{image: '{IMAGE}', scale: 0, expose: ['80'], x-gantry: {{host: {host}}}}}");
         std::fs::write(&file, format!("name: blog\nservices: {{web: {web}}}")).expect("a file");
@@ -172,10 +151,7 @@ fn rollback(site: &Fixture) {
     b.ok(&format!(
         "{SERVICE} --replicas 0 --name shop -l gantry.http.host=old.test -l gantry.http.port=80 {IMAGE}"
     ));
-    has(
-        &root.fails("rollback -p blog 1").err,
-        &["shop, which belongs to another owner, has the hostname old.test"],
-    );
+    has(&root.fails("rollback -p blog 1").err, &["shop of team b has the hostname old.test"]);
     b.ok("service rm shop");
     root.ok("rollback -p blog 1");
     root.ok("down -p blog");
@@ -183,7 +159,7 @@ fn rollback(site: &Fixture) {
 
 fn promotion(site: &Fixture) {
     let cli = |name, grant| site.cli(1).at(site.socket(name, grant).socket());
-    let (a, b) = (cli("a", "deployer,label=team=a"), cli("b", "deployer,label=team=b"));
+    let (a, b) = (cli("a", "deployer,team=a"), cli("b", "deployer,team=b"));
     let (operator, node) = (cli("operator", "operator"), site.hostname(1));
     let flags = "--update-strategy blue-green --update-monitor 100ms";
     a.ok(&format!("{SERVICE} --name staged --constraint node.hostname=={node} {flags} {IMAGE}"));

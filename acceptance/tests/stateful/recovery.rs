@@ -178,6 +178,13 @@ fn renamed(old: &Fixture) {
     let new = Nodes::up(1);
     new.cli(1).ok(&format!("backup recover --force {}", destination.arguments()));
     assert_eq!(read(&new, "app_postgres", "/data/row"), "saved");
+    for gantry in [gantry, new.cli(1)] {
+        assert_eq!(
+            gantry.ok("backup ls --format {{.Repository}} app_postgres").rsplit('/').next(),
+            Some("app_db")
+        );
+        gantry.ok("backup restore --force app_postgres");
+    }
 }
 
 fn power_cuts(old: &Fixture) {

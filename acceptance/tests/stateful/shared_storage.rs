@@ -135,7 +135,8 @@ fn teams(_: &()) {
     site.start_driver(1, "a");
     let nodes = &site.nodes;
     let [shop, other] = ["shop", "other"].map(|team| {
-        let grants = format!("--only deployer,label=team={team} --only use,kind=plugin,name=disks");
+        nodes.cli(1).ok(&format!("team create {team} --allow use,kind=plugin,name=disks"));
+        let grants = format!("--only deployer,team={team} --only use,kind=plugin,name=disks");
         nodes.docker(1).at(Path::new(&nodes.cli(1).ok(&format!("socket create {team} {grants}"))))
     });
     shop.ok(&format!("{CREATE} data"));
@@ -153,7 +154,7 @@ fn teams(_: &()) {
 
     other.ok(&format!("{CREATE} future-1"));
     site.create_service("members", "future-{{.Task.Slot}}", "", LOG_START);
-    site.await_output("service ps --no-trunc members", "restricted to the label team=other");
+    site.await_output("service ps --no-trunc members", "belongs to another team");
 
     running(nodes, 1, "db", 1);
     let is_mounted = || nodes.sh(1, "cat /proc/mounts").contains("/csi/published/");

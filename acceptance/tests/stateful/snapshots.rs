@@ -12,6 +12,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a snapshot that cannot be taken deploys nothing", refusals),
     full("a rollback whose version fails says how to get the newer data back", failed_version),
     full("copies keep their owner, and nothing can take their place", ownership),
+    full("a service cannot be removed while its data is replaced", interference),
     full("snapshots expire by count and for lack of space", expiry),
     full("a power cut during a rollback leaves the old data or the new", power_cuts),
 ];
@@ -68,6 +69,12 @@ fn rollback(fixture: &Fixture) {
     assert_eq!(state(fixture), "1 11 11 11");
     fixture.done(&["rollback", "--with-data", "--yes"]);
     assert_eq!(state(fixture), "2 122 122 122");
+    let refused = fixture.gantry().fails("service rollback app_web").err;
+    assert!(refused.contains("it was stopped before its last update"), "{refused}");
+    let copy = fixture.gantry().ok("volume ls -q --filter name=app_data.snapshot-");
+    let written =
+        fixture.gantry().fails(&format!("run --rm -v {copy}:/data sample:1 busybox touch /data/new"));
+    assert!(written.err.contains("Read-only file system"), "{written:?}");
 
     fixture.up(&file(3));
     let refused = fixture.compose(&["rollback", "--with-data", "--yes"]).err;
@@ -143,6 +150,9 @@ fn refusals(fixture: &Fixture) {
     let (before, failure) = (started(), roll_back());
     assert!(failure.contains("First stop container reader") && started() == before, "{failure}");
     gantry.ok("rm -f reader");
+    let last = fixture.compose(&["releases", "-q"]).out.lines().next().unwrap_or_default().to_owned();
+    let refused = fixture.compose(&["rollback", "--with-data", "--yes", &last]).err;
+    assert!(refused.contains("before it changed anything"), "{refused}");
     // The last part cannot be swapped.
     let failure =
         super::while_immutable(fixture, &fixture.nodes.path("app/sqlite").display().to_string(), roll_back);
@@ -214,9 +224,27 @@ fn ownership(fixture: &Fixture) {
     fixture.done(&["down"]);
     let before = snapshots(fixture);
     for version in 1..=2 {
-        up(fixture, &file(version, "data:/data").replace("labels: {team: red}", "name: other"));
+        up(fixture, &file(version, "data:/data"));
     }
-    assert!(before > 0 && snapshots(fixture) == before, "a later application has deleted them");
+    assert!(before > 0 && snapshots(fixture) == before + 1, "a later application has deleted them");
+}
+
+fn interference(fixture: &Fixture) {
+    let file = |version: u32| {
+        format!(
+            "{{volumes: {{data: {{}}}}, services: {{web: {{image: 'sample:1', environment: [VERSION={version}],
+              volumes: ['data:/data'], stop_signal: SIGCONT, stop_grace_period: 3s}}}}}}"
+        )
+    };
+    (1..=2).for_each(|version| up(fixture, &file(version)));
+    let mut rollback = fixture.gantry().spawn("rollback --project-name app --with-data --yes --quiet");
+    wait::until("the services stop", WAIT_TIMEOUT, || {
+        let status = fixture.nodes.docker(1).get("gantry/applications/app")?;
+        wait::that(status.to_string().contains("stop_services"), status.to_string())
+    });
+    let refused = fixture.gantry().fails("service rm app_web").err;
+    assert!(refused.contains("while a rollback replaces its data"), "{refused}");
+    assert!(rollback.wait().expect("the rollback").success());
 }
 
 fn moved(fixture: &Fixture) {
@@ -241,7 +269,8 @@ fn expiry(fixture: &Fixture) {
     fixture.nodes.import_quick_to_stop(1);
     fixture.write("sqlite", "");
     (1..=5).for_each(|version| up(fixture, &file(version)));
-    assert_eq!(fixture.try_up(&file(5), &["--snapshot", "--force-recreate"]).code, 0);
+    // The migration runs again, and its script may have changed.
+    up(fixture, &file(5));
     let listed = fixture.compose(&["releases", "--format", "{{.Number}}:{{.Snapshot}}"]).out;
     assert!(listed.starts_with("6:\n5:20") && listed.contains("2:unavailable\n1:unavailable"), "{listed}");
     assert_eq!(snapshots(fixture), 3);

@@ -72,7 +72,7 @@ fn task(name: &str, megabytes: i64, command: &[&str]) -> Value {
 
 fn by_hand(nodes: &Nodes) {
     nodes.cli(1).ok("quota create lab --memory 100m");
-    nodes.docker(1).ok("node update --label-add gantry.owner=lab node3");
+    nodes.docker(1).ok("node update --label-add gantry.team=lab node3");
     let (wish, offer) = (json!({"Owner": "lab"}), json!({"Type": "offer"}));
     let mut events = Events::subscribe(nodes, 2, "own", &wish);
     let first = events.next(offer.clone());

@@ -5,7 +5,7 @@ use crate::id::NodeId;
 pub use crate::platform::NodePlatform;
 use crate::service::Version;
 use crate::string_enum::string_enum;
-use crate::team::OWNER_LABEL;
+use crate::team::TEAM_LABEL;
 use crate::time::Time;
 use crate::{empty_as_none, nullable};
 use jiff::Timestamp;
@@ -177,7 +177,7 @@ impl Node {
 
     /// Returns the owner for which the node is reserved, if any.
     pub fn owner(&self) -> Option<&str> {
-        self.spec.labels.get(OWNER_LABEL).map(String::as_str).filter(|owner| !owner.is_empty())
+        self.spec.labels.get(TEAM_LABEL).map(String::as_str).filter(|owner| !owner.is_empty())
     }
 
     /// Returns whether `owner`'s global services run on this node. Global services without an owner run on

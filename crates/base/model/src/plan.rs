@@ -254,8 +254,8 @@ pub enum OperationKind {
         application: String,
         /// The ID of the snapshot.
         id: String,
-        /// The IDs of the application's earlier snapshots to keep. The others are deleted afterward.
-        keep: Vec<String>,
+        /// The IDs of the application's earlier snapshots that are deleted afterward.
+        expired: Vec<String>,
     },
     /// Copies a snapshot of an application's data, for a `Swap`.
     StageSnapshot {

@@ -267,7 +267,7 @@ pub struct TaskSpec {
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub volume_classes: BTreeMap<String, crate::qos_class::QosClass>,
-    /// Owner of the tasks; empty if they have none. Set by managers from the `gantry.owner` label.
+    /// Owner of the tasks; empty if they have none. Set by managers from the `gantry.team` label.
     #[serde(rename = "GantryOwner", deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub owner: String,
     /// Maximum number of function calls that each task may run at the same time. Each call runs in its own

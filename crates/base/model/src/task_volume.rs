@@ -167,7 +167,7 @@ pub fn is_copy_name(name: &str) -> bool {
 /// no project or service.
 pub fn copied_labels(mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
     labels.retain(|key, _| {
-        key == crate::team::OWNER_LABEL || !key.starts_with("com.docker.") && !key.starts_with("gantry.")
+        key == crate::team::TEAM_LABEL || !key.starts_with("com.docker.") && !key.starts_with("gantry.")
     });
     labels
 }

@@ -1,43 +1,43 @@
-//! Team ownership labels for services and nodes, and quota status (docs/guides/quotas.md).
+//! The team that an object belongs to (docs/guides/access-control.md), and quota status (docs/guides/quotas.md).
 
-use crate::http_ingress::all_labels;
 use crate::names::InvalidName;
 use crate::service::ServiceSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Label whose value is an owner's name. On a service, the label sets the service's owner. On a node, the
-/// label reserves the node for that owner.
-pub const OWNER_LABEL: &str = "gantry.owner";
+/// The label in which the server stores an object's team. Admission sets it, and no update can change it. On a
+/// node, the label reserves the node for that team.
+pub const TEAM_LABEL: &str = "gantry.team";
+/// The team of the objects without [`TEAM_LABEL`]. An image without the label belongs to no team.
+pub const DEFAULT_TEAM: &str = "default";
+/// Label on a container that may share namespaces and volumes only with containers that have no access to the
+/// host. Admission sets it, because the other container can be replaced after the check.
+pub const CONFINED_LABEL: &str = "gantry.confined";
 /// Label on jobs that run an external scheduler's tasks. Its value names the scheduler.
 pub const SCHEDULER_LABEL: &str = "gantry.scheduler";
-/// Label that lists the keys of a request's ownership labels, separated by commas. Every volume and container
-/// that the request references must have matching values for those labels. A volume keeps this label from the
-/// request that created it.
-pub const LABEL_SAME: &str = "gantry.same";
-/// Maximum length of the name of an owner or maintenance window.
+/// Maximum length of the name of a team or maintenance window.
 const MAX_NAME_LEN: usize = 40;
 
-/// The value of [`OWNER_LABEL`] is not a valid name.
+/// The value of [`TEAM_LABEL`] is not a valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("label {OWNER_LABEL}: {0}")]
+#[error("label {TEAM_LABEL}: {0}")]
 pub struct InvalidOwnerLabel(InvalidName);
 
-/// If a label-restricted user has created the volume or mount with the labels `volume`, returns an ownership
-/// label of that user that none of the label sets in `own` has, as `KEY=VALUE`.
-///
-/// Such a user can create a volume under any name, including one that another team's service is going to use.
-pub fn missing_creator_label(
-    volume: &BTreeMap<String, String>,
-    own: &[&BTreeMap<String, String>],
-) -> Option<String> {
-    let mut labels = volume.get(LABEL_SAME)?.split(',').filter_map(|key| volume.get_key_value(key));
-    let (key, value) = labels.find(|(key, value)| own.iter().all(|own| own.get(*key) != Some(value)))?;
-    Some(format!("{key}={value}"))
+/// Returns the team of the object with these labels.
+pub fn team_of(labels: &BTreeMap<String, String>) -> &str {
+    labels.get(TEAM_LABEL).map_or(DEFAULT_TEAM, String::as_str)
 }
 
-/// Validates the name of an owner or maintenance window.
+/// Stores a team in an object's labels. The default team has no label, so that it shows nowhere.
+pub fn set_team(labels: &mut BTreeMap<String, String>, team: &str) {
+    match team {
+        DEFAULT_TEAM => labels.remove(TEAM_LABEL),
+        _ => labels.insert(TEAM_LABEL.to_owned(), team.to_owned()),
+    };
+}
+
+/// Validates the name of a team or maintenance window.
 ///
 /// # Errors
 ///
@@ -47,16 +47,13 @@ pub fn check_name(name: &str) -> Result<(), InvalidName> {
     crate::names::check_short_name(name, MAX_NAME_LEN)
 }
 
-/// Returns the owner from the service labels, falling back to the container labels. Empty if neither names an
-/// owner.
+/// Returns the team that a service counts against in quotas and shares. Empty for the default team.
 ///
 /// # Errors
 ///
 /// Fails if [`check_name`] rejects the label's value.
 pub fn named_owner(spec: &ServiceSpec) -> Result<String, InvalidOwnerLabel> {
-    let Some((_, name)) = all_labels(spec).filter(|(key, _)| *key == OWNER_LABEL).last() else {
-        return Ok(String::new());
-    };
+    let Some(name) = spec.labels.get(TEAM_LABEL) else { return Ok(String::new()) };
     check_name(name).map(|()| name.clone()).map_err(InvalidOwnerLabel)
 }
 

@@ -158,6 +158,9 @@ pub enum Command {
     /// Manage cluster users
     #[command(subcommand)]
     User(rbac::user::Users),
+    /// Manage teams, which own objects
+    #[command(subcommand)]
+    Team(rbac::team::Teams),
     /// Manage user groups
     #[command(subcommand)]
     Group(rbac::group::Groups),
@@ -332,6 +335,7 @@ impl Command {
             Command::Ingress(command) => command.run(context).await,
             Command::QosClass(command) => command.run(context).await,
             Command::User(command) => command.run(context).await,
+            Command::Team(command) => command.run(context).await,
             Command::Group(command) => command.run(context).await,
             Command::Role(command) => command.run(context).await,
             Command::Provider(command) => command.run(context).await,

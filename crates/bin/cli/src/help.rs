@@ -24,7 +24,7 @@ const GROUPS: &[(&str, &str)] = &[
         "cluster config fault ingress live-migrate maintenance node qos-class quota resource secret service \
          swarm",
     ),
-    ("Access Control Commands", "audit can-i group provider role socket token user whoami"),
+    ("Access Control Commands", "audit can-i group provider role socket team token user whoami"),
 ];
 
 /// Help section for the server subcommands. These subcommands have separate argument parsers, so the

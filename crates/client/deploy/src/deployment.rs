@@ -291,17 +291,20 @@ impl<'a> Deployments<'a> {
         report: &mut Report,
         transfers: &mut Transfers<'_>,
     ) -> Result<DeploymentStatus> {
-        let (begun, mut shown) = (Instant::now(), None);
+        let (begun, mut shown, mut data) = (Instant::now(), None, "");
         loop {
             let polled_at = Instant::now();
             let (status, ()) = tokio::join!(self.poll(), transfers.show(report));
             let found = status?.deployments.into_iter().find(|it| it.generation == generation);
             let deployment = found.ok_or_else(|| {
                 Error::Stream(format!(
-                    "the deployment of {} was canceled because the application was removed or deployed again",
+                    "the deployment of {} was canceled because the application was removed or deployed again{data}",
                     self.name
                 ))
             })?;
+            if deployment.stage.replaces_data() {
+                data = ". Its data may have been rolled back. The newer data is then in volumes and paths named *.replaced-ID";
+            }
             let step = match deployment.stage {
                 Stage::Snapshot => Some("taking a snapshot of the data"),
                 Stage::CopyData => Some("copying the snapshot"),

@@ -75,6 +75,7 @@ pub fn check(project: &Project, subject: &str) -> Result<()> {
         );
     }
     found.extend(refused);
+    found.extend(gantry_compose::application::team(project).map(|_| "x-gantry.team".to_owned()));
     found.extend(project.models.keys().map(|key| format!("models.{key}")));
     if found.is_empty() {
         return Ok(());

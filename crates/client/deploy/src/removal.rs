@@ -47,7 +47,8 @@ pub async fn run(name: &str, options: Options<'_>, context: &Context) -> Result<
     let declared = project.iter().flat_map(|it| it.volumes.values()).filter(|it| !it.external);
     let (declared_volumes, replace) =
         (declared.map(|it| it.name.clone()).collect(), if_running == IfRunning::Cancel);
-    let body = RemovalRequest { services, volumes, external, declared_volumes, replace, dry_run };
+    let team = project.and_then(gantry_compose::application::team);
+    let body = RemovalRequest { team, services, volumes, external, declared_volumes, replace, dry_run };
     if dry_run {
         let plan = context.client.call(RemoveApplication { name: name.into(), body }).await?;
         let services = plan.services.into_iter().map(ObjectName::Service);

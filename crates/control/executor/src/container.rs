@@ -16,6 +16,7 @@ use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, DnsConfig, LogDriver, NetworkAttachmentConfig, TaskSpec};
 use gantry_model::task::NetworkAttachment;
 use gantry_model::task_template::{TaskValues, TemplateError, TemplateInput};
+use gantry_model::team::{set_team, team_of};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -287,6 +288,7 @@ fn program(
     let some = |words: &Vec<String>| (!words.is_empty()).then(|| words.clone());
     let mut labels = spec.labels.clone();
     labels.extend(system_labels(context));
+    set_team(&mut labels, team_of(&context.task.service_labels));
     // Whole seconds, rounded up, so that a grace period of 500 ms does not become zero.
     let seconds = |nanos: i64| Duration::from_secs(nanos.max(0).unsigned_abs().div_ceil(1_000_000_000));
     // Proxies discover an application's port from the container's exposed ports.

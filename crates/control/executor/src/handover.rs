@@ -58,9 +58,7 @@ pub(crate) fn complete(spec: &mut Spec, task: &Task) {
         driver: "local".to_owned(),
         options: options.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         // The label distinguishes this volume from a preexisting one with the same name.
-        labels: [(LABEL_DIR, ""), (gantry_engine::LABEL_SAME, LABEL_DIR)]
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into(),
+        labels: [(LABEL_DIR.to_owned(), String::new())].into(),
         no_copy: true,
         subpath: String::new(),
         anonymous: false,

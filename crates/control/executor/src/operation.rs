@@ -266,8 +266,8 @@ impl OperationController {
                 }
                 self.load(&self.container()?, dump, command).await
             }
-            OperationKind::TakeSnapshot { application, id, keep } => {
-                Box::pin(self.take_snapshot(application, id, keep)).await
+            OperationKind::TakeSnapshot { application, id, expired } => {
+                Box::pin(self.take_snapshot(application, id, expired)).await
             }
             OperationKind::StageSnapshot { application, id, is_set_aside, restore } => {
                 Box::pin(self.stage_snapshot(application, id, *is_set_aside, restore)).await

@@ -27,6 +27,8 @@ pub(crate) struct Context {
     /// Limits concurrent container starts.
     pub starts: StartLimiter,
     pub claims: Claims,
+    /// Until it is set, teams share nothing.
+    pub sharing: std::sync::OnceLock<crate::Sharing>,
     /// Canceled on shutdown to stop background tasks.
     pub closing: CancellationToken,
     pub trash: Trash,
@@ -116,6 +118,7 @@ impl Context {
             events,
             starts: StartLimiter::default(),
             claims: Claims::default(),
+            sharing: Default::default(),
             closing: CancellationToken::new(),
             trash,
             run_trash,

@@ -58,6 +58,11 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
+    /// Tells the engine which objects teams share. Only the first call has an effect.
+    pub fn set_sharing(&self, sharing: crate::Sharing) {
+        drop(self.context.sharing.set(sharing));
+    }
+
     /// Returns the names of all built-in and plugin drivers of the given kind.
     pub fn driver_names(&self, kind: gantry_plugin::Kind) -> Vec<String> {
         use gantry_plugin::Kind;

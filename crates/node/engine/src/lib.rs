@@ -59,7 +59,6 @@ pub mod events;
 pub mod filter;
 pub mod ids;
 mod index;
-mod label_guard;
 mod links;
 mod locks;
 mod log_driver;
@@ -78,6 +77,7 @@ mod signal;
 mod spec;
 mod start_limiter;
 pub mod stats;
+mod teams;
 pub mod view;
 mod volumes;
 
@@ -90,7 +90,6 @@ pub use engine::{Engine, Pods};
 pub use error::{Error, ErrorKind, Result};
 pub use events::Event;
 pub use futures_util::future::BoxFuture;
-pub use label_guard::{LABEL_SAME, LABEL_SAME_IMAGE};
 pub use log_driver::{check_log_defaults, check_log_options, log_drivers};
 pub use plugins::{ManagedPlugins, PluginSource};
 pub use processes::Processes;
@@ -99,6 +98,7 @@ pub use request::*;
 pub use sandboxes::{ClusterAttachment, NetworkSource, Sandboxes};
 pub use spec::default_security::{has_default_paths, is_default_capability};
 pub use stats::{InterfaceStats, Stats};
+pub use teams::Sharing;
 pub use view::*;
 pub use volumes::{
     BackupRoot, Contents, DiscoveredVolume, Export, GatherOutcome, Replacement, Snapshot, Staging,

@@ -34,7 +34,6 @@ use crate::dirs::tree_size;
 use crate::error::{Conflict, Error, Result, rejected};
 use crate::events::Event;
 use crate::filter;
-use crate::label_guard;
 use crate::locks::Locks;
 use crate::record::{Table, VolumeRecord};
 use crate::request::{Filters, PruneResult, VolumeRequest, VolumeView};
@@ -201,8 +200,15 @@ impl Volumes {
         anonymous: bool,
         owner: Option<&ContainerId>,
     ) -> Result<VolumeRecord> {
-        let check_owner =
-            |other: &VolumeRecord| label_guard::check("volume", &name, &other.labels, &request.labels);
+        let check_owner = |other: &VolumeRecord| {
+            self.inner.context.check_team(&request.labels, "volume", &name, &other.labels)?;
+            // No user can set these labels, so a volume without them is not the one that the daemon has made.
+            match request.labels.keys().any(|key| crate::is_own_label(key) && !other.labels.contains_key(key))
+            {
+                true => Err(rejected(format!("volume {name} exists, but its name is reserved. Remove it"))),
+                false => Ok(()),
+            }
+        };
         if let Some(known) = self.known(&name) {
             check_owner(&known)?;
             check_agrees(&known, &request)?;

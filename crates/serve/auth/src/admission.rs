@@ -2,8 +2,10 @@
 //! references volumes, networks and other containers, and may request host access.
 //!
 //! These functions inspect the same typed spec that the engine or leader receives, so the two cannot
-//! interpret it differently. They add labels to the spec and replace names with IDs. Requests from
-//! unrestricted principals are left unchanged.
+//! interpret it differently. They store the team in the labels, and replace names with IDs.
+//!
+//! Everything that a spec uses needs two answers: the principal must have the permission, and the team of the
+//! object that is written must own it or be allowed it. The second applies to administrators too.
 
 pub mod application;
 pub mod build;
@@ -20,7 +22,128 @@ use crate::Principal;
 use crate::resource::{Resource, kind_of_data};
 use gantry_http_server::ApiError;
 use gantry_model::secret::DataSpec;
-use gantry_rbac::{Kind, Operation, Verb};
+use gantry_model::team::{TEAM_LABEL, team_of};
+use gantry_rbac::{Kind, Labels, Operation, Verb};
+use http::StatusCode;
+use parking_lot::Mutex;
+
+/// The refusals of one request, so that a user learns of all missing permissions at once.
+#[derive(Default)]
+pub struct Refusals(Mutex<Vec<ApiError>>);
+
+impl Refusals {
+    /// Records a refusal, and returns any other error.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `result` is an error other than 403.
+    pub fn record(&self, result: Result<(), ApiError>) -> Result<(), ApiError> {
+        match result {
+            Err(refusal) if refusal.status == StatusCode::FORBIDDEN => self.0.lock().push(refusal),
+            other => return other,
+        }
+        Ok(())
+    }
+
+    /// Returns the refusals as one error, or `result` if there are none.
+    ///
+    /// # Errors
+    ///
+    /// A refusal hides any other error, which may come from an object that the client must not see.
+    pub fn finish<T>(self, result: Result<T, ApiError>) -> Result<T, ApiError> {
+        let mut all = self.0.into_inner().into_iter();
+        let Some(mut first) = all.next() else { return result };
+        for refusal in all {
+            for line in refusal.reason().lines() {
+                if !first.message.contains(line) {
+                    first.message += &format!("\n{line}");
+                }
+            }
+        }
+        Err(first)
+    }
+}
+
+/// Checks what one container, service, volume, network or build uses.
+#[derive(Clone, Copy)]
+pub struct Admission<'a> {
+    authorizer: &'a Authorizer,
+    principal: &'a Principal,
+    /// The labels of the object, with its team.
+    labels: &'a Labels,
+    refusals: Option<&'a Refusals>,
+    /// Whether the object exists, so that only the principal is checked.
+    is_existing: bool,
+}
+
+impl<'a> Admission<'a> {
+    /// Begins to check an object with these labels, which [`Principal::own`] has completed.
+    pub fn new(authorizer: &'a Authorizer, principal: &'a Principal, labels: &'a Labels) -> Self {
+        Self { authorizer, principal, labels, refusals: None, is_existing: false }
+    }
+
+    /// Makes the checks go on after a refusal, which [`Refusals::finish`] then reports.
+    fn collecting(self, refusals: &'a Refusals) -> Self {
+        Self { refusals: Some(refusals), ..self }
+    }
+
+    /// Requires the use of a secret or config, for the principal and for the team.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if one of them may not use it.
+    pub fn data(&self, kind: Kind, spec: &DataSpec) -> Result<(), ApiError> {
+        self.require(&Resource::data(kind, "", spec).operation(Verb::Use))
+    }
+
+    fn team(&self) -> &'a str {
+        team_of(self.labels)
+    }
+
+    fn defer(&self, result: Result<(), ApiError>) -> Result<(), ApiError> {
+        match self.refusals {
+            Some(refusals) => refusals.record(result),
+            None => result,
+        }
+    }
+
+    /// Requires an operation on the host or on another object, for the principal and for the team.
+    fn require(&self, operation: &Operation<'_>) -> Result<(), ApiError> {
+        let permitted = self.principal.require(operation);
+        // Nobody should ask for a share of an object that they cannot see.
+        let is_hidden = permitted.is_err() && operation.kind.is_workload();
+        self.defer(permitted)?;
+        if is_hidden { Ok(()) } else { self.defer(self.check_team(operation)) }
+    }
+
+    /// Requires the use of an object that will have the name `name`, and adds the labels that the grant selects.
+    fn claim(&self, kind: Kind, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
+        labels.insert(TEAM_LABEL.to_owned(), self.team().to_owned());
+        let claimed = self.principal.claim(Verb::Use, kind, name, labels);
+        // The node sets it.
+        labels.remove(TEAM_LABEL);
+        claimed
+    }
+
+    fn check_team(&self, operation: &Operation<'_>) -> Result<(), ApiError> {
+        let (team, Operation { verb, kind, name, .. }) = (self.team(), operation);
+        if self.is_existing || self.principal.policy.team_may(team, operation) {
+            return Ok(());
+        }
+        let mut grant = operation.to_string();
+        let problem = match operation.team().filter(|_| kind.is_workload()) {
+            Some(owner) => {
+                grant += &format!(",team={owner}");
+                format!("{kind} {name} belongs to team {owner}, which does not share it with team {team}")
+            }
+            None => format!("team {team} is not allowed to {verb} {kind} {name}").trim_end().to_owned(),
+        };
+        let who = self.principal.administrators();
+        Err(ApiError::denied(format!(
+            "{problem}. {who} can allow it: gantry team update {team} --allow-add {grant}"
+        )))
+    }
+}
 
 /// Checks that the principal may perform `verb` on an existing resource.
 ///
@@ -61,6 +184,9 @@ pub fn data(
         other => {
             principal.audit_event.is_about(Verb::Create.as_str(), other.as_str(), &name);
             principal.require(&Operation::on_all(Verb::Create, other))?;
+            let team = team_of(&spec.labels).to_owned();
+            principal.check_team(&team)?;
+            gantry_model::team::set_team(&mut spec.labels, &team);
         }
     }
     let driver = spec.driver.iter().map(|driver| &driver.name).find(|name| !name.is_empty());

@@ -16,12 +16,12 @@ const MAX_FIELD_LEN: usize = 256;
 
 /// An owned copy of an operation that was authorized.
 #[derive(Debug, Clone)]
-pub struct AllowedOperation(Verb, Kind, String, Labels);
+pub struct AllowedOperation(Verb, Kind, String, Labels, bool);
 
 impl AllowedOperation {
     /// Borrows the value as an [`Operation`].
     pub fn operation(&self) -> Operation<'_> {
-        Operation::new(self.0, self.1, &self.2, &self.3)
+        Operation { is_object: self.4, ..Operation::new(self.0, self.1, &self.2, &self.3) }
     }
 }
 
@@ -98,6 +98,7 @@ impl AuditEvent {
             operation.kind,
             operation.name.to_owned(),
             operation.labels.clone(),
+            operation.is_object,
         ));
     }
 

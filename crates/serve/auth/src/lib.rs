@@ -54,7 +54,7 @@ pub use resource::PinnedId;
 
 use gantry_http_server::ApiError;
 use gantry_http_server::Server;
-use gantry_rbac::Policy;
+use gantry_rbac::{Operation, Policy, Verb};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -161,6 +161,19 @@ pub fn policy(authorizer: &Authorizer) -> Result<Arc<Policy>, ApiError> {
             authorizer.mark.display()
         ))),
     }
+}
+
+/// Returns what tells the engine which objects teams share.
+pub fn sharing(cluster: &gantry_cluster::Cluster) -> gantry_engine::Sharing {
+    let cluster = cluster.clone();
+    Arc::new(move |team, kind, name, labels| {
+        let name = match kind {
+            "image" => admission::image::familiar(name),
+            _ => name.to_owned(),
+        };
+        let policy = cluster.policy().unwrap_or_default();
+        kind.parse().is_ok_and(|kind| policy.team_may(team, &Operation::new(Verb::Use, kind, &name, labels)))
+    })
 }
 
 /// Returns whether clients must authenticate.

@@ -4,7 +4,9 @@ use crate::Authorizer;
 use crate::{AuditEvent, Source};
 use axum::extract::FromRequestParts;
 use gantry_http_server::ApiError;
-use gantry_model::team::OWNER_LABEL;
+use gantry_model::team::{TEAM_LABEL, set_team, team_of};
+use gantry_rbac::edit::InvalidEdit;
+use gantry_rbac::grant::selector;
 use gantry_rbac::policy::AuthnError;
 use gantry_rbac::record::{ROOT, Token};
 use gantry_rbac::{Identity, Kind, Labels, Operation, Permissions, Policy, Verb};
@@ -94,15 +96,24 @@ impl Principal {
         }
     }
 
-    /// Returns whether the principal has all permissions. Admission control does not modify the requests of
-    /// such a principal.
+    /// Returns whether the principal has all permissions.
     pub fn is_unlimited(&self) -> bool {
         self.is_unlimited
     }
 
+    /// Returns whether admission has nothing to check. The rules between teams bind administrators too.
+    pub fn is_alone(&self) -> bool {
+        self.is_unlimited && !self.policy.has_teams()
+    }
+
     /// Returns whether the principal may perform `operation`.
     pub fn may(&self, operation: &Operation<'_>) -> bool {
-        self.is_unlimited || self.permissions.allow(operation)
+        // An image may have been built in another cluster.
+        let is_teamless =
+            || operation.kind == Kind::Image && operation.team().is_some_and(|it| !self.policy.has_team(it));
+        self.is_unlimited
+            || self.permissions.allow(operation)
+            || is_teamless() && self.permissions.allow(&Operation { is_object: false, ..*operation })
     }
 
     /// Returns whether the principal may read a resource. List responses include only the resources that the
@@ -174,14 +185,17 @@ impl Principal {
         Ok(())
     }
 
-    /// Authorizes creating or updating the request's main resource. Works like [`Principal::claim`], but also
-    /// checks any newly assigned owner and sets the audit target. `old` holds the current labels, or is
-    /// `None` for a new resource.
+    /// Authorizes creating or updating the request's main resource, sets it as the audit target, and stores its
+    /// team in `labels`. That is the team that `labels` name, or else that of the first grant that allows the
+    /// write. `old` holds the current labels, or is `None` for a new resource.
+    ///
+    /// An update never takes its team from `old`. Otherwise a team could create an object first, and receive what
+    /// an administrator writes under that name.
     ///
     /// # Errors
     ///
-    /// Returns 403 if no grant is compatible with the resource, or if the principal may not assign it to the
-    /// new owner.
+    /// Returns 403 if no grant is compatible with the resource, 400 if the team does not exist, and 409 if `old`
+    /// has another team.
     pub fn own(
         &self,
         kind: Kind,
@@ -192,28 +206,48 @@ impl Principal {
         let verb = if old.is_some() { Verb::Update } else { Verb::Create };
         self.audit_event.is_about(verb.as_str(), kind.as_str(), name);
         self.claim(verb, kind, name, labels)?;
-        let owner =
-            labels.get(OWNER_LABEL).filter(|owner| old.and_then(|old| old.get(OWNER_LABEL)) != Some(owner));
-        owner.map_or(Ok(()), |owner| self.require_owner(&Operation::named(verb, kind, name), owner))
+        let team = team_of(labels).to_owned();
+        self.check_team(&team)?;
+        if let Some(old) = old.filter(|old| team_of(old) != team) {
+            return Err(self.name_in_use(kind.as_str(), name, old));
+        }
+        set_team(labels, &team);
+        if kind == Kind::Image && self.policy.has_teams() {
+            labels.insert(TEAM_LABEL.to_owned(), team);
+        }
+        Ok(())
     }
 
-    /// Requires permission to assign a resource to `owner`. The permission is needed because the resource
-    /// will count against that owner's quota.
+    /// Checks that a team exists.
     ///
     /// # Errors
     ///
-    /// Returns 403 if no grant for the operation names that owner.
-    pub fn require_owner(&self, operation: &Operation<'_>, owner: &str) -> Result<(), ApiError> {
-        if self.permissions.mention(operation, OWNER_LABEL, owner) {
-            return Ok(());
+    /// Returns 400 if it does not.
+    pub fn check_team(&self, team: &str) -> Result<(), ApiError> {
+        match self.policy.has_team(team) {
+            true => Ok(()),
+            false => Err(ApiError::bad_request(InvalidEdit::UnknownTeam(team.to_owned()).to_string())),
         }
-        let right =
-            format!("{},label={OWNER_LABEL}={owner}", Operation::on_all(operation.verb, operation.kind));
-        Err(self.lacks(
-            &format!("assign {} {} to the owner {owner}", operation.kind, operation.name),
-            &right,
-            false,
-        ))
+    }
+
+    /// Names the team of an object with these labels, if the principal may know it.
+    pub fn describe_team(&self, labels: &Labels) -> String {
+        match self.may(&Operation::new(Verb::Read, Kind::Service, "", labels)) {
+            true => format!("team {}", team_of(labels)),
+            false => "another team".to_owned(),
+        }
+    }
+
+    /// Builds the 409 error for a write under a name that an object of another team has.
+    pub fn name_in_use(&self, noun: &str, name: &str, labels: &Labels) -> ApiError {
+        let team = team_of(labels);
+        ApiError::conflict(match self.may(&Operation::new(Verb::Update, Kind::Service, "", labels)) {
+            true => format!(
+                "{noun} {name} belongs to team {team}, and cannot change its team. To act in that team, set the label \
+                 {TEAM_LABEL}={team}, or x-gantry.team in a Compose file. Otherwise choose another name"
+            ),
+            false => format!("the name of {noun} {name} is in use. Choose another one"),
+        })
     }
 
     /// Returns `true` for root or a logged-in user, and `false` for an API token or a scoped socket. The
@@ -277,7 +311,11 @@ impl Principal {
         let keys = self.permissions.deciding_keys();
         labels.retain(|key, _| keys.contains(key.as_str()));
         (!labels.is_empty()).then(|| {
-            labels.iter().map(|(key, value)| format!("label={key}={value}")).collect::<Vec<_>>().join(",")
+            labels
+                .iter()
+                .map(|(key, value)| format!("{}={value}", selector(key)))
+                .collect::<Vec<_>>()
+                .join(",")
         })
     }
 
@@ -286,7 +324,7 @@ impl Principal {
     fn refuse_labels(&self, operation: &Operation<'_>) -> ApiError {
         let keys = self.permissions.deciding_keys();
         let given = operation.labels.iter().filter(|(key, _)| keys.contains(key.as_str()));
-        let given: Vec<String> = given.map(|(key, value)| format!("label={key}={value}")).collect();
+        let given: Vec<String> = given.map(|(key, value)| format!("{}={value}", selector(key))).collect();
         let refusal = self.refuse(operation);
         if given.is_empty() {
             return refusal;
@@ -296,13 +334,17 @@ impl Principal {
         self.lacks(&deed, &format!("{all},{given}"), self.permissions.scope_refuses(operation))
     }
 
-    pub(crate) fn lacks(&self, deed: &str, right: &str, is_scope: bool) -> ApiError {
-        let names: Vec<&str> =
-            self.policy.administrators().take(MAX_LISTED_ADMINS).map(|user| user.name.as_str()).collect();
-        let who = match names.as_slice() {
+    /// Names those who can grant a permission, as the subject of a sentence.
+    pub(crate) fn administrators(&self) -> String {
+        let names = self.policy.administrators().take(MAX_LISTED_ADMINS).map(|user| user.name.as_str());
+        match Vec::from_iter(names).as_slice() {
             [] => "Root on a manager".to_owned(),
             names => format!("An administrator ({})", names.join(", ")),
-        };
+        }
+    }
+
+    pub(crate) fn lacks(&self, deed: &str, right: &str, is_scope: bool) -> ApiError {
+        let who = self.administrators();
         let remedy = match (&self.identity, &self.permissions.user) {
             (Identity::Token(_), Some(user)) if is_scope => {
                 format!(

@@ -101,7 +101,7 @@ pub fn kind_of_service(spec: &ServiceSpec) -> Kind {
 /// owner, path and registry labels are exempt. Such objects affect all teams, because they hold
 /// certificates or ACME challenges.
 pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
-    let is_harmless = |key: &str| [team::OWNER_LABEL, LABEL_PATH, "gantry.registry"].contains(&key);
+    let is_harmless = |key: &str| [team::TEAM_LABEL, LABEL_PATH, "gantry.registry"].contains(&key);
     let is_setting = spec.labels.keys().any(|key| key.starts_with("gantry.") && !is_harmless(key));
     if is_setting || spec.name.starts_with("gantry.") { Kind::Setting } else { kind }
 }

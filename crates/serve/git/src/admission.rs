@@ -1,10 +1,11 @@
 //! Authorizes a write of a Git repository, and decides whose permissions its deployments get.
 
 use super::sync::{created_at, download};
-use gantry_auth::Principal;
+use gantry_auth::admission::Admission;
+use gantry_auth::{Authorizer, Principal};
 use gantry_http_server::ApiError;
+use gantry_model::team::team_of;
 use gantry_planner::State;
-use gantry_planner::application::ownership;
 use gantry_rbac::{Kind, Operation, Verb};
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::git_repository::GitRepository;
@@ -21,7 +22,12 @@ use gantry_worker::secrets;
 ///
 /// Returns 400 for an invalid spec, and 403 if the principal may not update the application, download from
 /// the host's network or use the secrets.
-pub fn admit(principal: &Principal, state: &State, resource: &mut RawResource) -> Result<(), ApiError> {
+pub fn admit(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    state: &State,
+    resource: &mut RawResource,
+) -> Result<(), ApiError> {
     let name = resource.metadata.name.clone();
     let invalid = |error: &dyn std::fmt::Display| {
         ApiError::bad_request(format!("invalid {} {name}: {error}", GitRepository::NOUN))
@@ -41,6 +47,7 @@ pub fn admit(principal: &Principal, state: &State, resource: &mut RawResource) -
         principal.permissions.complete(&Operation::new(verb, Kind::Service, &name, labels)).is_some();
     let subject = if is_named { name.clone() } else { format!("{name}_*") };
     principal.own(Kind::Service, &subject, labels, old.map(|old| &old.labels))?;
+    gantry_auth::admission::application::check_team(principal, state, &name, team_of(labels))?;
     principal.audit_event.is_about(verb.as_str(), GitRepository::KIND, &name);
 
     let stored = state.resources().get::<GitRepository>(&name).map(|old| old.spec);
@@ -57,7 +64,7 @@ pub fn admit(principal: &Principal, state: &State, resource: &mut RawResource) -
     if let Some(old) = kept.filter(|old| principal.is_unlimited() || old.user == principal.name()) {
         spec.user_created_at = old.user_created_at;
     } else if spec.user.is_empty() || spec.user == principal.name() {
-        check_owner(principal, state, &subject, old)?;
+        check_team(principal, &subject, &resource.metadata)?;
         (spec.user, spec.user_created_at) = (principal.name(), created_at(principal));
     } else {
         return Err(ApiError::forbidden(format!(
@@ -67,7 +74,11 @@ pub fn admit(principal: &Principal, state: &State, resource: &mut RawResource) -
         )));
     }
     principal.require(&download())?;
+    let host = Admission::new(authorizer, principal, &resource.metadata.labels);
+    host.part(Kind::HostNetwork, "download")?;
     for secret in spec.secrets() {
+        let found = gantry_planner::find::secret(state, secret).ok();
+        found.iter().try_for_each(|it| host.data(Kind::Secret, &it.spec))?;
         secrets::text(state, principal, secret).map_err(|error| invalid(&error))?;
     }
     secrets::auth_config(state, principal, &spec.registry_secret).map_err(|error| invalid(&error))?;
@@ -75,23 +86,18 @@ pub fn admit(principal: &Principal, state: &State, resource: &mut RawResource) -
     Ok(())
 }
 
-/// Rejects a new user whose deployments would lack the labels through which a team owns the application. The
-/// team would lose access to its images and previews.
-fn check_owner(
-    principal: &Principal,
-    state: &State,
-    subject: &str,
-    old: Option<&Metadata>,
-) -> Result<(), ApiError> {
-    let Some(old) = old else { return Ok(()) };
-    let mut given = [(LABEL_STACK.to_owned(), old.name.clone())].into();
-    principal.claim(Verb::Update, Kind::Service, subject, &mut given)?;
-    let mut lost = ownership::selected(state, &old.labels);
-    lost.retain(|key, value| given.get(key) != Some(value));
-    let Some((key, value)) = lost.pop_first() else { return Ok(()) };
-    Err(ApiError::forbidden(format!(
-        "cannot take over Git repository {}: it belongs to {key}={value}, and your deployments would not have \
-         that label. Take it over as a user whose grants have the label",
-        old.name
-    )))
+/// Rejects a new user whose deployments would be in another team than the repository.
+fn check_team(principal: &Principal, subject: &str, metadata: &Metadata) -> Result<(), ApiError> {
+    let mut given = [(LABEL_STACK.to_owned(), metadata.name.clone())].into();
+    drop(principal.claim(Verb::Create, Kind::Service, subject, &mut given));
+    match team_of(&metadata.labels) {
+        team if team == team_of(&given) => Ok(()),
+        team => Err(ApiError::forbidden(format!(
+            "cannot deploy Git repository {} as {}: it belongs to team {team}, and your deployments are in team {}. Do \
+             that as a member of its team",
+            metadata.name,
+            principal.name(),
+            team_of(&given)
+        ))),
+    }
 }

@@ -19,6 +19,7 @@ mod tests;
 pub use addons::is_generated;
 pub use data::{LABEL_KEY, LABEL_PATH};
 pub use diff::diff;
+pub use extension::team;
 pub use gantry_resources::application::{
     LABEL_HASH, LABEL_NEEDS, LABEL_PROJECT, LABEL_SCALE, LABEL_SERVICE, LABEL_STACK, LABEL_VOLUME,
 };
@@ -292,6 +293,16 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Unsu
         extension::inherit_backups(&subject, &mut spec, &backups);
         application.services.insert(key.clone(), spec);
         application.faults.extend(faults::for_service(&subject, &mut notes));
+    }
+    // This follows the hashes, so that nothing changes if only some of those who deploy name the team.
+    if let Some(team) = team(project) {
+        let Application { networks, secrets, configs, generated_secrets, services, .. } = &mut application;
+        let data = secrets.iter_mut().chain(configs).map(|it| &mut it.labels);
+        let all = data
+            .chain(generated_secrets.iter_mut().map(|it| &mut it.spec.labels))
+            .chain(networks.iter_mut().map(|it| &mut it.labels))
+            .chain(services.values_mut().map(|it| &mut it.labels));
+        all.for_each(|labels| drop(labels.insert(gantry_model::team::TEAM_LABEL.to_owned(), team.clone())));
     }
     one_port_each(&application.services, &mut notes);
     let remarks = notes.impossible.iter_mut().chain(&mut notes.ignored);

@@ -305,10 +305,10 @@ pub const GROUPS: &[Group] = &[
         label("gantry.class", &["class"], "video",
             "Name of the QoS class. On a service's btrfs volume, the label limits the I/O on that volume"),
     ] },
-    Group { title: "Quotas", applies_to: "services and nodes", guide: "guides/quotas.md", labels: &[
-        label("gantry.owner", &["owner"], "shop",
-            "Name of an owner. A service with this label counts against the owner's quota. A node with \
-             this label is reserved for the owner"),
+    Group { title: "Teams", applies_to: "all objects", guide: "guides/access-control.md", labels: &[
+        label("gantry.team", &[], "shop",
+            "The team that a new object belongs to, if the user has several. It cannot be changed. A node with \
+             this label is reserved for the team"),
     ] },
     Group { title: "Reserve nodes", applies_to: "nodes", guide: "guides/autoscaling.md", labels: &[
         label("gantry.reserve", &[], "true",

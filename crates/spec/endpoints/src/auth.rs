@@ -1,4 +1,4 @@
-//! Users, groups, roles, OpenID Connect providers, scoped sockets, tokens and the audit log
+//! Users, teams, groups, roles, OpenID Connect providers, scoped sockets, tokens and the audit log
 //! (docs/guides/access-control.md).
 
 use crate::content::{Empty, Json};
@@ -7,7 +7,7 @@ use gantry_rbac::api::{
     AccessReview, IssuedToken, Login, NewPassword, NewToken, NewUser, RecordView, Whoami,
 };
 use gantry_rbac::audit::AuditPage;
-use gantry_rbac::record::{Group, Provider, Role, Socket, Token, User};
+use gantry_rbac::record::{Group, Provider, Role, Socket, Team, Token, User};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,32 @@ endpoints! {
         /// The name of the user.
         name: String,
     } body(NewPassword) -> 204 Empty;
+
+    /// Lists the teams, including `default`.
+    ListTeams: GET "/gantry/teams" {} -> 200 Json<Vec<RecordView<Team>>>;
+
+    /// Creates a team.
+    CreateTeam: POST "/gantry/teams" {} body(Team) -> 201 Empty;
+
+    /// Returns a team.
+    InspectTeam: GET "/gantry/teams/{name}" {
+        /// The name of the team.
+        name: String,
+    } -> 200 Json<RecordView<Team>>;
+
+    /// Replaces a team.
+    UpdateTeam: PUT "/gantry/teams/{name}" {
+        /// The name of the team.
+        name: String,
+        /// Expected version of the team. The request fails on a mismatch.
+        version: Option<u64>,
+    } body(Team) -> 204 Empty;
+
+    /// Removes a team. Fails while it owns a cluster object, or a grant names it.
+    RemoveTeam: DELETE "/gantry/teams/{name}" {
+        /// The name of the team.
+        name: String,
+    } -> 204 Empty;
 
     /// Lists the groups.
     ListGroups: GET "/gantry/groups" {} -> 200 Json<Vec<RecordView<Group>>>;

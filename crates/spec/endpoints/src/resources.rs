@@ -66,19 +66,19 @@ endpoints! {
 
     /// Returns the usage and the quota of an owner.
     InspectQuota: GET "/gantry/quotas/{owner}" {
-        /// The value of the label `gantry.owner`.
+        /// The value of the label `gantry.team`.
         owner: String,
     } -> 200 Json<QuotaStatus>;
 
     /// Replaces the settings of a quota.
     UpdateQuota: PUT "/gantry/quotas/{owner}" {
-        /// The value of the label `gantry.owner`.
+        /// The value of the label `gantry.team`.
         owner: String,
     } body(NamedSettings) -> 204 Empty;
 
     /// Removes a quota.
     RemoveQuota: DELETE "/gantry/quotas/{owner}" {
-        /// The value of the label `gantry.owner`.
+        /// The value of the label `gantry.team`.
         owner: String,
     } -> 204 Empty;
 

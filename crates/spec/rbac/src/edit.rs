@@ -3,7 +3,7 @@
 use crate::record::{
     self, Entry, Group, Password, Provider, ROOT, Record, RecordType, Role, Socket, Token, User,
 };
-use crate::{InvalidName, Policy, Verb, grant, role};
+use crate::{Grant, InvalidName, Policy, Verb, grant, role};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -91,6 +91,17 @@ pub enum InvalidEdit {
         /// Names of up to 20 existing roles.
         roles: Vec<String>,
     },
+    /// No team has this name.
+    #[error("no such team: {0}. To create it, run `gantry team create {0}`")]
+    UnknownTeam(String),
+    /// A team would be removed while a record refers to it.
+    #[error("cannot remove team {team}: {} still refers to it", display_key(key))]
+    TeamInUse {
+        /// The key of the record.
+        key: String,
+        /// The name of the team.
+        team: String,
+    },
     /// No group has this name.
     #[error("no such group: {0}")]
     UnknownGroup(String),
@@ -130,6 +141,13 @@ pub enum InvalidRecord {
     /// A group claim does not name a provider.
     #[error("a claim must have the form PROVIDER:GROUP")]
     Claim,
+    /// A team's allowance has a grant that does not name exactly what it allows.
+    #[error(
+        "a team can be allowed only to use or read, with kind=. Other teams' objects need team=, as in \
+         use,kind=network,team=default,name=proxy. Access to the host takes no team= or label=, as in \
+         use,kind=host-mount,name=/srv/shop"
+    )]
+    Allowance,
     /// A socket has no grants.
     #[error("at least one grant is required, such as --only read")]
     NoGrants,
@@ -288,6 +306,7 @@ pub fn check(record: &Record) -> Result<(), InvalidEdit> {
         Record::Group(group) if group.claims.iter().any(|claim| !claim.contains(':')) => {
             refused(InvalidRecord::Claim)
         }
+        Record::Team(team) if !team.allow.iter().all(is_allowance) => refused(InvalidRecord::Allowance),
         Record::Socket(socket) if socket.only.is_empty() => refused(InvalidRecord::NoGrants),
         Record::Token(Token { only, .. }) | Record::Socket(Socket { only, .. })
             if only.len() > MAX_CREDENTIALS_PER_USER =>
@@ -298,11 +317,20 @@ pub fn check(record: &Record) -> Result<(), InvalidEdit> {
     }
 }
 
+fn is_allowance(grant: &Grant) -> bool {
+    let has_selectors =
+        |is_workload: bool| if is_workload { grant.team().is_some() } else { grant.labels.is_empty() };
+    grant.roles.is_empty()
+        && grant.verbs.iter().all(|verb| matches!(verb, Verb::Use | Verb::Read))
+        && !grant.kinds.is_empty()
+        && grant.kinds.iter().all(|kind| has_selectors(kind.is_workload()))
+}
+
 fn verbs() -> String {
     Verb::ALL.iter().map(|verb| verb.as_str()).chain([grant::ALL]).collect::<Vec<_>>().join(", ")
 }
 
-/// Checks that all referenced roles and groups exist. The grant parser treats any unknown word as a role
+/// Checks that all referenced roles, teams and groups exist. The grant parser treats any unknown word as a role
 /// name, so this check also catches misspelled verbs.
 fn check_references(before: &Policy, policy: &Policy) -> Result<(), InvalidEdit> {
     let built_in = role::built_in();
@@ -317,6 +345,14 @@ fn check_references(before: &Policy, policy: &Policy) -> Result<(), InvalidEdit>
             return Err(match before.get::<Role>(name) {
                 Some(_) => InvalidEdit::RoleInUse { key: entry.key.clone(), role: name.clone() },
                 None => InvalidEdit::UnknownRole { name: name.clone(), roles },
+            });
+        }
+        if let Some(name) =
+            entry.record.grants().iter().filter_map(Grant::team).find(|it| !policy.has_team(it))
+        {
+            return Err(match before.has_team(name) {
+                true => InvalidEdit::TeamInUse { key: entry.key.clone(), team: name.to_owned() },
+                false => InvalidEdit::UnknownTeam(name.to_owned()),
             });
         }
         let mut groups = User::from_record(&entry.record).into_iter().flat_map(|user| &user.groups);

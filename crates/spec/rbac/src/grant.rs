@@ -1,8 +1,9 @@
-//! Grants: one-line permission rules such as `deployer,label=team=a` or `use,kind=host-mount,name=/srv/shop`.
+//! Grants: one-line permission rules such as `deployer,team=a` or `use,kind=host-mount,name=/srv/shop`.
 
 use crate::Labels;
 use crate::name::{InvalidName, NameSyntax};
 use crate::terms::{Kind, UnknownTerm, Verb};
+use gantry_model::team::TEAM_LABEL;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -29,7 +30,7 @@ pub struct Grant {
     pub kinds: BTreeSet<Kind>,
     /// Exact names, or prefixes followed by `*`. Empty matches all names.
     pub names: BTreeSet<String>,
-    /// Labels that an object must have.
+    /// Labels that an object must have. The term `team=` selects the label that stores the team.
     pub labels: Labels,
 }
 
@@ -55,9 +56,9 @@ enum Problem {
     NamePattern(String),
     #[error("{0:?} must have the form label=KEY=VALUE")]
     Label(String),
-    #[error("label {0} has conflicting values in one grant. Use a separate grant for each value")]
+    #[error("{0} has conflicting values in one grant. Use a separate grant for each value")]
     ConflictingLabel(String),
-    #[error("unknown key {0}=: expected kind=, label= or name=")]
+    #[error("unknown key {0}=: expected team=, kind=, label= or name=")]
     UnknownKey(String),
     #[error("expected a verb such as read, or a role such as viewer")]
     Empty,
@@ -90,7 +91,17 @@ impl FromStr for Grant {
     }
 }
 
+/// Returns the term that selects a label, without its value.
+pub fn selector(key: &str) -> String {
+    if key == TEAM_LABEL { "team".to_owned() } else { format!("label={key}") }
+}
+
 impl Grant {
+    /// Returns the team that the grant is limited to.
+    pub fn team(&self) -> Option<&str> {
+        self.labels.get(TEAM_LABEL).map(String::as_str)
+    }
+
     fn add(&mut self, word: &str) -> Result<(), Problem> {
         if word.contains(char::is_control) {
             return Err(Problem::ControlCharacter);
@@ -113,11 +124,12 @@ impl Grant {
                 }
                 self.names.insert(name.to_owned());
             }
+            Some(("team", team)) => return self.add(&format!("label={TEAM_LABEL}={team}")),
             Some(("label", label)) => {
                 let pair = label.split_once('=').filter(|(key, _)| !key.is_empty());
                 let (key, value) = pair.ok_or_else(|| Problem::Label(word.to_owned()))?;
                 if self.labels.insert(key.to_owned(), value.to_owned()).is_some_and(|old| old != value) {
-                    return Err(Problem::ConflictingLabel(key.to_owned()));
+                    return Err(Problem::ConflictingLabel(selector(key)));
                 }
             }
             Some((other, _)) => return Err(Problem::UnknownKey(other.to_owned())),
@@ -160,7 +172,7 @@ impl fmt::Display for Grant {
             false => words.extend(self.verbs.iter().map(ToString::to_string)),
         }
         words.extend(self.kinds.iter().map(|kind| format!("kind={kind}")));
-        words.extend(self.labels.iter().map(|(key, value)| format!("label={key}={value}")));
+        words.extend(self.labels.iter().map(|(key, value)| format!("{}={value}", selector(key))));
         words.extend(self.names.iter().map(|name| format!("name={name}")));
         f.pad(&words.join(","))
     }
@@ -194,6 +206,7 @@ mod tests {
         {
             assert_eq!(format!("use,kind={text}").parse::<Grant>().unwrap().names, [usual.to_owned()].into());
         }
+        assert_eq!("label=gantry.team=a,all".parse::<Grant>().unwrap().to_string(), "all,team=a");
         assert_eq!("all".parse::<Grant>().unwrap().to_string(), "all");
     }
 
@@ -204,7 +217,8 @@ mod tests {
             ("label=team=a", "expected a verb"),
             ("read,label=team", "KEY=VALUE"),
             ("read,label=team=a,label=team=b", "a separate grant for each value"),
-            ("read,team=a", "unknown key team="),
+            ("read,owner=a", "unknown key owner="),
+            ("read,team=a,label=gantry.team=b", "team has conflicting values"),
             ("read,kind=pod", "unknown kind"),
             ("read,name=*-db", "followed by a single *"),
             ("read,kind=privileged", "the valid verbs for privileged are use"),

@@ -1,6 +1,6 @@
 //! Role-based access control (docs/guides/access-control.md).
 //!
-//! A [`Grant`] allows [`Verb`]s on objects selected by [`Kind`], name and labels. A [`Policy`] compiles the
+//! A [`Grant`] allows [`Verb`]s on objects selected by team, [`Kind`], name and labels. A [`Policy`] compiles the
 //! stored records and resolves an [`Identity`] to [`Permissions`], which allow or deny each [`Operation`].
 //!
 //! Grants are purely additive: their order is irrelevant, and adding one never removes a permission. The
@@ -9,9 +9,10 @@
 //! | Module | Contents |
 //! |---|---|
 //! | [`terms`] | Verbs and object kinds |
-//! | [`grant`] | Grant syntax, such as `deployer,label=team=a` |
+//! | [`grant`] | Grant syntax, such as `deployer,team=a` |
 //! | [`role`] | Built-in roles and their permission table |
-//! | [`record`] | Stored users, groups, roles, tokens, sockets and providers |
+//! | [`record`] | Stored users, teams, groups, roles, tokens, sockets and providers |
+//! | [`team`] | What a team may use besides its own objects |
 //! | [`edit`] | Atomic changes to records, and their invariants |
 //! | [`policy`] | Records compiled for authorization |
 //! | [`operation`] | Operations to authorize |
@@ -25,10 +26,10 @@
 //! ```
 //! use gantry_rbac::{Grant, Kind, Verb};
 //!
-//! let grant: Grant = "read,logs,kind=service,label=team=shop".parse()?;
+//! let grant: Grant = "read,logs,kind=service,team=shop".parse()?;
 //! assert!(grant.verbs.contains(&Verb::Logs));
 //! assert!(grant.kinds.contains(&Kind::Service));
-//! assert_eq!(grant.labels["team"], "shop");
+//! assert_eq!(grant.team(), Some("shop"));
 //! # Ok::<(), gantry_rbac::grant::InvalidGrant>(())
 //! ```
 
@@ -43,6 +44,7 @@ pub mod policy;
 pub mod record;
 pub mod role;
 mod rules;
+pub mod team;
 pub mod terms;
 pub mod throttle;
 

@@ -1,10 +1,11 @@
 //! Operations to authorize. An operation is a verb applied to a resource.
 
 use crate::{Kind, Labels, Verb};
+use gantry_model::team::{TEAM_LABEL, team_of};
 use std::fmt;
 
 /// An empty label set, for objects without labels.
-pub static NO_LABELS: Labels = Labels::new();
+static NO_LABELS: Labels = Labels::new();
 
 /// An operation to authorize.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,23 +18,30 @@ pub struct Operation<'a> {
     pub name: &'a str,
     /// Labels of the target object.
     pub labels: &'a Labels,
+    /// Whether `labels` are those of an object. Otherwise only a grant for all teams allows the operation.
+    pub is_object: bool,
 }
 
 impl<'a> Operation<'a> {
     /// Creates an operation on a single object.
     pub fn new(verb: Verb, kind: Kind, name: &'a str, labels: &'a Labels) -> Self {
-        Self { verb, kind, name, labels }
+        Self { verb, kind, name, labels, is_object: true }
     }
 
-    /// Creates an operation on an object without labels.
+    /// Creates an operation on an object that belongs to no team and has no labels.
     pub fn named(verb: Verb, kind: Kind, name: &'a str) -> Self {
-        Self::new(verb, kind, name, &NO_LABELS)
+        Self { verb, kind, name, labels: &NO_LABELS, is_object: false }
     }
 
-    /// Creates an operation on all objects of a kind. Only a grant without name or label restrictions allows
-    /// it.
+    /// Creates an operation on all objects of a kind. Only a grant without selectors allows it.
     pub fn on_all(verb: Verb, kind: Kind) -> Self {
         Self::named(verb, kind, "")
+    }
+
+    /// Returns the team of the target. An image that was pulled or loaded has none.
+    pub fn team(&self) -> Option<&'a str> {
+        let has_team = self.is_object && (self.kind != Kind::Image || self.labels.contains_key(TEAM_LABEL));
+        has_team.then(|| team_of(self.labels))
     }
 
     /// Returns whether the operation reads or uses a specific image.
@@ -46,7 +54,8 @@ impl<'a> Operation<'a> {
     }
 
     pub(crate) fn label_is(&self, key: &str, wanted: &str) -> bool {
-        self.labels.get(key).map_or_else(|| self.is_shared(), |value| value == wanted)
+        let value = if key == TEAM_LABEL { self.team() } else { self.labels.get(key).map(String::as_str) };
+        value.map_or_else(|| self.is_shared(), |value| value == wanted)
     }
 }
 

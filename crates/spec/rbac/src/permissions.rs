@@ -1,7 +1,9 @@
 //! The permissions of one client.
 
 use crate::rules::Rules;
+use crate::team::Allowance;
 use crate::{Kind, Labels, Operation, Verb};
+use gantry_model::team::TEAM_LABEL;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +18,8 @@ pub struct Permissions {
     pub(crate) of_user: Option<Arc<Rules>>,
     /// Scope of the token or socket, which further restricts the user's rules.
     pub(crate) scope: Option<Arc<Rules>>,
+    /// The teams with which other teams share objects.
+    pub(crate) shares: Arc<[(String, Arc<Allowance>)]>,
 }
 
 impl Permissions {
@@ -33,9 +37,18 @@ impl Permissions {
         self.scope.is_some()
     }
 
-    /// Returns whether `operation` is allowed.
+    /// Returns whether `operation` is allowed. An object that is shared with a team can be read and used like
+    /// one of that team's own.
     pub fn allow(&self, operation: &Operation<'_>) -> bool {
-        self.layers().all(|rules| rules.allows(operation))
+        let is_granted = |operation: &Operation<'_>| self.layers().all(|rules| rules.allows(operation));
+        let as_own = |team: &String| {
+            let mut labels = operation.labels.clone();
+            labels.insert(TEAM_LABEL.to_owned(), team.clone());
+            is_granted(&Operation { labels: &labels, ..*operation })
+        };
+        is_granted(operation)
+            || operation.kind.is_workload()
+                && self.shares.iter().any(|(team, it)| it.covers(operation) && as_own(team))
     }
 
     /// Returns whether the token or socket scope denies `operation`.
@@ -63,18 +76,6 @@ impl Permissions {
         };
         through(&self.scope, operation.labels, &|labels| {
             through(&self.of_user, labels, &|labels| Some(labels.clone()))
-        })
-    }
-
-    /// Returns whether the client has one of the following:
-    ///
-    /// - A grant that requires the label `key=value`.
-    /// - A grant that allows the operation's verb on every object of the operation's kind.
-    ///
-    /// If the client uses a scoped token or socket, both the scope and the user must have such a grant.
-    pub fn mention(&self, operation: &Operation<'_>, key: &str, value: &str) -> bool {
-        self.layers().all(|rules| {
-            rules.allows(&Operation::on_all(operation.verb, operation.kind)) || rules.mentions(key, value)
         })
     }
 

@@ -1,11 +1,13 @@
 //! RBAC records compiled for fast authorization.
 
-use crate::record::{Entry, Group, Record, RecordType, Role, Socket, Token, User};
+use crate::record::{Entry, Group, Record, RecordType, Role, Socket, Team, Token, User};
 use crate::rules::Rules;
+use crate::team::Allowance;
 use crate::{Kind, Operation, Permissions, Verb, role};
+use gantry_model::team::DEFAULT_TEAM;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// An authenticated client identity. Its permissions are resolved for each request.
@@ -50,7 +52,10 @@ pub struct Policy {
     /// Group names, keyed by the claim that confers membership.
     claimed: HashMap<String, Vec<String>>,
     has_users: bool,
-    keys: BTreeSet<String>,
+    /// The allowance of each stored team.
+    teams: HashMap<String, Arc<Allowance>>,
+    /// Those of `teams` that have objects of other teams.
+    shares: Arc<[(String, Arc<Allowance>)]>,
 }
 
 impl Policy {
@@ -84,14 +89,33 @@ impl Policy {
         };
         policy.rules = policy.entries.values().filter_map(compile).collect();
         let has_users = policy.all::<User>().next().is_some();
-        let grants = policy.entries.values().flat_map(|entry| entry.record.grants());
-        let keys = grants.flat_map(|grant| grant.labels.keys()).cloned().collect();
-        Self { has_users, keys, ..policy }
+        let all = || policy.all::<Team>().map(|(_, team)| team);
+        let teams = HashMap::from_iter(all().map(|team| (team.name.clone(), Arc::new(Allowance::new(team)))));
+        let sharing = all().filter(|team| team.allow.iter().any(|grant| grant.team().is_some()));
+        let shares = sharing.map(|team| (team.name.clone(), Arc::clone(&teams[&team.name]))).collect();
+        Self { has_users, teams, shares, ..policy }
     }
 
-    /// Returns the label keys used by any grant.
-    pub fn deciding_keys(&self) -> &BTreeSet<String> {
-        &self.keys
+    /// Returns whether the cluster has a team besides the default one.
+    pub fn has_teams(&self) -> bool {
+        self.teams.keys().any(|name| name != DEFAULT_TEAM)
+    }
+
+    /// Returns whether a team exists.
+    pub fn has_team(&self, name: &str) -> bool {
+        name == DEFAULT_TEAM || self.teams.contains_key(name)
+    }
+
+    /// Returns whether a container or service of `team` may refer to an object, or have access to the host.
+    /// Whoever creates it needs the same permission too.
+    pub fn team_may(&self, team: &str, operation: &Operation<'_>) -> bool {
+        let is_own = match operation.team() {
+            _ if !operation.kind.is_workload() => team == DEFAULT_TEAM,
+            // An image may have been built in another cluster.
+            Some(owner) => owner == team || operation.kind == Kind::Image && !self.has_team(owner),
+            None => operation.kind == Kind::Image,
+        };
+        is_own || self.teams.get(team).is_some_and(|allowance| allowance.covers(operation))
     }
 
     /// Returns whether the cluster has users. Without users, every API client is treated as root.
@@ -153,6 +177,7 @@ impl Policy {
                 let most =
                     if socket.user.is_empty() { Permissions::default() } else { self.of_user(&socket.user)? };
                 Ok(Permissions {
+                    shares: Arc::clone(&self.shares),
                     scope: Some(self.rules.get(&Socket::key(name)).cloned().unwrap_or_default()),
                     ..most
                 })
@@ -167,7 +192,12 @@ impl Policy {
             return Err(AuthnError::Disabled(name.to_owned()));
         }
         let of_user = Some(self.rules.get(&key).cloned().unwrap_or_default());
-        Ok(Permissions { user: Some(name.into()), of_user, ..Permissions::default() })
+        Ok(Permissions {
+            user: Some(name.into()),
+            of_user,
+            shares: Arc::clone(&self.shares),
+            ..Permissions::default()
+        })
     }
 
     /// Returns the users who can grant any permission.

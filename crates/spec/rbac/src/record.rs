@@ -3,6 +3,7 @@
 use crate::Grant;
 use crate::name::{InvalidName, NameSyntax};
 use gantry_model::list::Keyed;
+use gantry_model::team::DEFAULT_TEAM;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -71,6 +72,18 @@ pub struct Group {
     pub claims: BTreeSet<String>,
 }
 
+/// A team, which owns objects. A grant gives a user a role in it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Team {
+    /// Team name.
+    pub name: String,
+    /// What the team's containers and services may use besides its own objects: access to the host, such as
+    /// `use,kind=host-mount,name=/srv/shop`, and the objects of other teams, such as
+    /// `use,kind=network,team=default,name=proxy`. The team `default` has all access to the host.
+    pub allow: Vec<Grant>,
+}
+
 /// A named set of grants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
@@ -118,6 +131,14 @@ pub struct Socket {
     /// User who owns the socket. Clients of the socket cannot exceed this user's permissions. Empty if root
     /// created the socket.
     pub user: String,
+}
+
+impl Socket {
+    /// Returns the team that the socket belongs to, which is the one that all of its grants are limited to.
+    pub fn team(&self) -> &str {
+        let first = self.only.first().and_then(Grant::team).unwrap_or(DEFAULT_TEAM);
+        if self.only.iter().all(|grant| grant.team() == Some(first)) { first } else { DEFAULT_TEAM }
+    }
 }
 
 /// An OpenID Connect provider.
@@ -206,6 +227,7 @@ macro_rules! record_types {
 record_types! {
     User = "user",
     Password = "password",
+    Team = "team",
     Group = "group",
     Role = "role",
     Token = "token",
@@ -239,6 +261,7 @@ impl Record {
     pub fn grants(&self) -> &[Grant] {
         match self {
             Self::User(User { grants, .. })
+            | Self::Team(Team { allow: grants, .. })
             | Self::Group(Group { grants, .. })
             | Self::Role(Role { grants, .. }) => grants,
             Self::Token(Token { only, .. }) | Self::Socket(Socket { only, .. }) => only,
@@ -281,6 +304,8 @@ pub fn check_name(noun: &str, name: &str) -> Result<(), InvalidName> {
         User::NOUN => NameSyntax { longest: 128, more: "._-@+" },
         // Unix socket paths are limited to 107 bytes.
         Socket::NOUN => NameSyntax { longest: 32, ..NameSyntax::DEFAULT },
+        // The name is also that of a quota.
+        Team::NOUN => NameSyntax { longest: 40, ..NameSyntax::DEFAULT },
         _ => NameSyntax::DEFAULT,
     };
     syntax.check(noun, name)

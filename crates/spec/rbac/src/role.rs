@@ -41,7 +41,7 @@ pub(crate) fn compiled<'r>(own: impl IntoIterator<Item = &'r Role>) -> Roles {
     roles
 }
 
-/// Renders the Markdown tables in docs/guides/access-control.md: the verbs, and the least privileged built-in
+/// Renders the Markdown tables in docs/reference/permissions.md: the verbs, and the least privileged built-in
 /// role for each kind and verb.
 pub fn table() -> String {
     let mut text = "| Verb | Allows |\n|---|---|\n".to_owned();

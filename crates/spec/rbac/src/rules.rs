@@ -1,6 +1,7 @@
 //! Compiled grants, indexed so that authorization examines only the rules that could match.
 
 use crate::{Grant, Kind, Labels, Operation, Verb};
+use gantry_model::team::TEAM_LABEL;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -133,16 +134,6 @@ impl Rules {
         self.reach.has(verb, kind)
     }
 
-    /// Returns whether any rule requires the label `key=value`.
-    pub fn mentions(&self, key: &str, value: &str) -> bool {
-        let has = |rule: &Rule| rule.labels.get(key).is_some_and(|own| own == value);
-        self.keys.contains(key)
-            && self
-                .all
-                .iter()
-                .any(|rule| has(rule) || rule.within.iter().any(|rules| rules.mentions(key, value)))
-    }
-
     pub fn allows(&self, operation: &Operation<'_>) -> bool {
         if !self.reaches(operation.verb, operation.kind) {
             return false;
@@ -152,7 +143,13 @@ impl Rules {
         any(&self.others)
             || self.by_name.get(operation.name).is_some_and(any)
             || beginnings.filter_map(|beginning| self.by_beginning.get(beginning)).any(any)
-            || operation.labels.iter().filter_map(|(key, value)| self.by_label.get(key)?.get(value)).any(any)
+            || operation.team().and_then(|team| self.by_label.get(TEAM_LABEL)?.get(team)).is_some_and(any)
+            || operation
+                .labels
+                .iter()
+                .filter(|(key, _)| *key != TEAM_LABEL)
+                .filter_map(|(key, value)| self.by_label.get(key)?.get(value))
+                .any(any)
             || operation.is_shared()
                 && self
                     .by_label

@@ -82,6 +82,7 @@ string_enum! {
     Secret = "secret", "secrets; their data can never be read";
     Config = "config", "configs, including their data";
     Image = "image", "local images and builds";
+    Route = "route", "hostnames and middleware names of HTTP routes, which teams can share";
     Repository = "repository", "repositories in the built-in registry";
     Node = "node", "cluster nodes";
     Setting = "setting", "QoS classes, quotas, maintenance windows, silences, HTTP ingress certificates";
@@ -134,7 +135,7 @@ impl Kind {
             Self::Audit => &[Read],
             Self::Swarm => &[Read, Update],
             Self::HostMount => &[Read, Use],
-            Self::Privileged | Self::Capability | Self::Device | Self::HostNetwork => &[Use],
+            Self::Route | Self::Privileged | Self::Capability | Self::Device | Self::HostNetwork => &[Use],
         }
     }
 }

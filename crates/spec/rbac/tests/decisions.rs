@@ -2,7 +2,9 @@
 
 use gantry_rbac::edit::{self, EditError, Step};
 use gantry_rbac::policy::AuthnError;
-use gantry_rbac::record::{Entry, Group, Origin, Password, Provider, Record, Role, Socket, Token, User};
+use gantry_rbac::record::{
+    Entry, Group, Origin, Password, Provider, Record, Role, Socket, Team, Token, User,
+};
 use gantry_rbac::{Grant, Identity, Kind, Labels, Operation, Permissions, Policy, Verb, role};
 use jiff::{SignedDuration, Timestamp};
 use proptest::prelude::*;
@@ -87,8 +89,8 @@ fn permissions(granted: &str) -> Permissions {
 fn the_table_of_the_documents_is_the_codes() {
     let table = role::table();
     assert!(
-        include_str!("../../../../docs/guides/access-control.md").contains(&table),
-        "docs/guides/access-control.md needs `gantry role table`:\n{table}"
+        include_str!("../../../../docs/reference/permissions.md").contains(&table),
+        "docs/reference/permissions.md needs `gantry role table`:\n{table}"
     );
 }
 
@@ -103,6 +105,74 @@ fn only_an_administrator_has_anything_of_the_host_or_the_cluster() {
                 assert_eq!(rights.reach(*verb, *kind), is_shown, "{granted}: {verb} {kind}");
             }
         }
+    }
+}
+
+fn team(name: &str, allow: &str) -> Record {
+    Team { name: name.into(), allow: grants(allow) }.into()
+}
+
+fn of_team(name: &str) -> Labels {
+    if name == "default" { Labels::new() } else { labels(&format!("gantry.team={name}")) }
+}
+
+#[test]
+fn a_role_in_a_team_covers_its_objects_and_nothing_that_spans_teams() {
+    for own in ["default", "a"] {
+        let member = user("u", &format!("administrator,team={own}"));
+        let store = Store::with([team("a", ""), team("b", ""), member.into()]);
+        let rights = store.permissions(Identity::User("u".into())).unwrap();
+        for other in ["default", "a", "b"] {
+            let labels = of_team(other);
+            assert_eq!(rights.allow(&Operation::new(Verb::Delete, Kind::Volume, "v", &labels)), own == other);
+        }
+        assert!(Kind::ALL.iter().all(|kind| !rights.allow(&Operation::on_all(Verb::Update, *kind))));
+        let pulled = |verb| rights.allow(&Operation::new(verb, Kind::Image, "postgres:17", &Labels::new()));
+        assert_eq!([Verb::Use, Verb::Update].map(pulled), [true, false]);
+    }
+}
+
+#[test]
+fn a_team_uses_only_what_it_owns_or_is_allowed() {
+    let allow = "use,kind=host-mount,name=/srv use,kind=network,team=default,name=proxy";
+    let store = Store::with([team("a", allow), team("b", ""), user("u", "deployer,team=a").into()]);
+    let member = store.permissions(Identity::User("u".into())).unwrap();
+    for (kind, name, owner, expected) in [
+        (Kind::HostMount, "/srv", "default", [true, true, false]),
+        (Kind::HostMount, "/etc", "default", [true, false, false]),
+        (Kind::Network, "proxy", "default", [true, true, false]),
+        (Kind::Network, "proxy", "b", [false, false, true]),
+        (Kind::Secret, "proxy", "default", [true, false, false]),
+        (Kind::Secret, "key", "a", [false, true, false]),
+        (Kind::Image, "pulled", "default", [true; 3]),
+        (Kind::Image, "built", "b", [false, false, true]),
+        (Kind::Image, "built", "of-another-cluster", [true; 3]),
+    ] {
+        let labels = of_team(owner);
+        let operation = Operation::new(Verb::Use, kind, name, &labels);
+        assert_eq!(
+            ["default", "a", "b"].map(|it| store.policy.team_may(it, &operation)),
+            expected,
+            "{operation}"
+        );
+    }
+    let on_proxy = |verb| member.allow(&Operation::new(verb, Kind::Network, "proxy", &Labels::new()));
+    assert_eq!([Verb::Read, Verb::Use, Verb::Delete].map(on_proxy), [true, true, false]);
+    assert!(!member.allow(&Operation::new(Verb::Use, Kind::HostMount, "/srv", &of_team("a"))));
+}
+
+#[test]
+fn a_grant_names_only_a_team_that_exists_and_an_allowance_only_what_it_allows() {
+    let mut store = Store::with([team("a", ""), user("u", "viewer,team=a").into()]);
+    assert!(store.refusal(Step::Set(user("u", "viewer,team=typo").into())).starts_with("no such team: typo"));
+    assert_eq!(
+        store.refusal(Step::Remove("team/a".into())),
+        "cannot remove team a: user u still refers to it"
+    );
+    for allow in
+        ["deployer", "use", "use,kind=secret", "delete,kind=volume,team=default", "use,kind=device,team=a"]
+    {
+        assert!(store.refusal(Step::Set(team("a", allow))).contains("a team can be allowed only"), "{allow}");
     }
 }
 

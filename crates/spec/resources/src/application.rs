@@ -9,7 +9,7 @@ mod compare;
 mod labels;
 mod status;
 
-pub use compare::{is_other_mode, is_unchanged, without_added_labels};
+pub use compare::{is_other_mode, is_unchanged};
 pub use labels::{give_containers, stored_dependencies, take_containers};
 pub use status::{ApplicationStatus, DeploymentState, DeploymentStatus, Failure, Progress, Stage};
 

@@ -6,6 +6,7 @@
 use crate::application::api::ObjectName;
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId};
+use gantry_model::team::team_of;
 use gantry_model::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -63,7 +64,7 @@ impl Resource for Removal {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Selector {
-    /// The labels that an object must have.
+    /// The labels that an object must have. It must be in their team too.
     pub labels: BTreeMap<String, String>,
     /// The start of an object's name.
     pub prefix: String,
@@ -76,7 +77,9 @@ pub struct Selector {
 impl Selector {
     /// Returns whether an object is selected.
     pub fn matches(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
-        self.matches_name(name) && self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+        self.matches_name(name)
+            && team_of(labels) == team_of(&self.labels)
+            && self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
     }
 
     /// Returns the names of the selected volumes, and the volumes that are kept although one of the `mounted`
@@ -199,6 +202,10 @@ pub struct NodeCleanupResult {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RemovalRequest {
+    /// The team whose volumes are meant, if nothing else is left of the application. The default is that of the
+    /// user's grant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
     /// The keys of the services to remove, which must not be empty. Without it, the whole application is
     /// removed.
     pub services: Option<Vec<String>>,

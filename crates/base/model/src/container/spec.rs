@@ -113,6 +113,29 @@ pub struct Spec {
     pub written: RawDockerConfig,
 }
 
+impl Spec {
+    /// Returns the containers whose namespaces or volumes this one shares.
+    pub fn joined_containers(&self) -> impl Iterator<Item = &String> {
+        let namespaces = [
+            if let NetworkMode::Container(other) = &self.network { Some(other) } else { None },
+            if let PidMode::Container(other) = &self.pid { Some(other) } else { None },
+            if let Some(IpcMode::Container(other)) = &self.ipc { Some(other) } else { None },
+        ];
+        namespaces.into_iter().flatten().chain(self.volumes_from.iter().map(|from| &from.container))
+    }
+
+    /// Returns whether a container that shares this one's namespaces or volumes could reach the host through it.
+    pub fn has_host_access(&self) -> bool {
+        self.security.privileged
+            || !self.security.cap_add.is_empty()
+            || !self.resources.devices.is_empty()
+            || self.network == NetworkMode::Host
+            || self.pid == PidMode::Host
+            || self.ipc == Some(IpcMode::Host)
+            || self.mounts.iter().any(|mount| matches!(mount.source, super::MountSource::Bind { .. }))
+    }
+}
+
 /// A container's process settings. Empty and `None` values are inherited from the image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

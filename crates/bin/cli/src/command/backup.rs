@@ -71,7 +71,7 @@ pub enum Backup {
         #[arg(short, long)]
         detach: bool,
         /// Do not prompt for confirmation
-        #[arg(short, long)]
+        #[arg(short, long, alias = "yes")]
         force: bool,
         /// Origin of the backup [default: the current origin, or else the only one]
         #[arg(long, value_name = "ID")]

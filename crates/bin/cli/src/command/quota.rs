@@ -17,7 +17,7 @@ use serde::Serialize;
 /// Subcommands of `gantry quota`.
 #[derive(Debug, Subcommand)]
 pub enum Quota {
-    /// Create a quota for services and jobs labeled gantry.owner=OWNER
+    /// Create a quota for services and jobs labeled gantry.team=OWNER
     Create(Arguments),
     /// Display detailed quota information for one or more owners
     Inspect(KindArgs),

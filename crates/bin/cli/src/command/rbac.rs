@@ -8,6 +8,7 @@ pub mod login;
 pub mod provider;
 pub mod role;
 pub mod socket;
+pub mod team;
 pub mod token;
 pub mod user;
 pub mod whoami;
@@ -29,11 +30,12 @@ use std::fmt::Display;
 const GRANTS_HELP: &str = "A GRANT is a comma-separated list of a role or verbs, and optional selectors:
   ROLE               viewer, operator, deployer, administrator, or a custom role
   VERB               read, logs, operate, exec, use, create, update, delete, all
+  team=TEAM          only objects of this team, which new objects join (default: all teams)
   kind=KIND          container, service, volume, host-mount, … (default: all workload kinds)
   label=KEY=VALUE    only objects with this label, which is added to new objects
   name=NAME          only objects with this name; NAME* matches a prefix
 
-Examples: viewer   deployer,label=team=a   use,kind=host-mount,name=/srv/shop";
+Examples: viewer   deployer,team=shop   use,kind=host-mount,name=/srv/shop";
 
 /// The arguments of `inspect`.
 #[derive(Debug, Args)]

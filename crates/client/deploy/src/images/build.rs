@@ -60,6 +60,8 @@ fn options(project: &Project, build: &Build) -> Options {
         Some(other) => format!("{name}=docker-image://{}", super::name(project, other)),
         None => format!("{name}={value}"),
     };
+    let team =
+        gantry_compose::application::team(project).map(|it| (gantry_model::team::TEAM_LABEL.to_owned(), it));
     let hosts =
         build.extra_hosts.0.iter().flat_map(|(name, all)| all.iter().map(move |it| format!("{name}={it}")));
     let ulimits =
@@ -77,7 +79,7 @@ fn options(project: &Project, build: &Build) -> Options {
         build_context: build.additional_contexts.iter().map(context).collect(),
         cache_from: build.cache_from.clone(),
         cache_to: build.cache_to.clone(),
-        labels: build.labels.clone(),
+        labels: build.labels.clone().into_iter().chain(team).collect(),
         network: build.network.clone(),
         no_cache: build.no_cache,
         no_cache_filter: build.no_cache_filter.clone(),

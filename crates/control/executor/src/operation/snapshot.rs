@@ -104,7 +104,7 @@ impl OperationController {
         gantry_task::spawn_blocking(examine).await?.map_err(failed)
     }
 
-    pub(super) async fn take_snapshot(&self, application: &str, id: &str, keep: &[String]) -> Result<()> {
+    pub(super) async fn take_snapshot(&self, application: &str, id: &str, expired: &[String]) -> Result<()> {
         let (data, store) = (self.data().await?, &self.engine.volumes);
         self.check_writers(&data, |container| is_part_of(container, Some(application)))?;
         let (mut parts, mut needed) = (Vec::new(), 0);
@@ -155,13 +155,7 @@ impl OperationController {
             new.keep_as(&snapshot_name(&part.source, id), all).await?;
         }
         let own = Filters::from([("label".to_owned(), vec![format!("{SNAPSHOT_LABEL}={application}")])]);
-        let is_kept = |other: &str| other == id || keep.iter().any(|kept| kept == other);
-        // An earlier application with this name may have been someone else's.
-        let is_old = |name: &str| {
-            snapshot_id(name).is_some_and(|id| {
-                !is_kept(id) && parts.iter().any(|it| snapshot_name(&it.source, id) == name)
-            })
-        };
+        let is_old = |name: &str| snapshot_id(name).is_some_and(|id| expired.iter().any(|it| it == id));
         for old in store.list(&own)?.iter().filter(|it| is_old(&it.name)) {
             // A user may have mounted it to look inside. It then expires later.
             drop(store.remove(&old.name, false).await);

@@ -10,6 +10,7 @@ use gantry_model::container::{
     ContainerMount, HostAddress, MountSource, NetworkMode, ProcessConfig, Resources, Security, Spec,
 };
 use gantry_model::plan::Verification;
+use gantry_model::team::TEAM_LABEL;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -140,10 +141,12 @@ fn isolated(spec: Spec, mounts: &[MountPoint], saved: &[MountPoint]) -> Spec {
     let volumes = mounts.iter().filter(|it| it.r#type == "volume" || saved.contains(it)).map(new_volume);
     let mounts = spec.mounts.iter().filter(is_private).cloned().chain(volumes).collect();
     let Resources { memory, memory_swap, nano_cpus, cpu_shares, pids_limit, ulimits, .. } = spec.resources;
+    let labels = spec.program.labels.iter().filter(|(key, _)| *key == TEAM_LABEL);
+    let labels = labels.map(|(key, team)| (key.clone(), team.clone())).collect();
     Spec {
         image: spec.image,
-        // The labels would give the copy routes, and make it a part of its application.
-        program: ProcessConfig { labels: Default::default(), ..spec.program },
+        // The other labels would give the copy routes, and make it a part of its application.
+        program: ProcessConfig { labels, ..spec.program },
         network: NetworkMode::None,
         hosts: vec![(spec.hostname.clone(), HostAddress::Address(Ipv4Addr::LOCALHOST.into()))],
         hostname: spec.hostname,

@@ -20,6 +20,7 @@ use gantry_model::plan::{OperationKind, PlanState};
 use gantry_model::service::{LABEL_STACK, Service, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::is_below;
+use gantry_model::team::{set_team, team_of};
 use gantry_resources::backup_config::{BackupConfig, BackupStatus, NAME, repository_path};
 use gantry_resources::backup_history::{BackupHistory, OriginState};
 use gantry_resources::volume::Volume;
@@ -69,7 +70,11 @@ pub(crate) fn edit(draft: &mut Draft<'_>, service: &Service, change: impl FnOnce
     let resource = match old {
         Some(old) if *old.spec == new => return,
         Some(old) => old.raw.with_spec(&new),
-        None => RawResource::new(BackupHistory::KIND, &name, &new).with_id(draft.ids.resource()),
+        None => {
+            let mut new = RawResource::new(BackupHistory::KIND, &name, &new).with_id(draft.ids.resource());
+            set_team(&mut new.metadata.labels, team_of(&service.spec.labels));
+            new
+        }
     };
     draft.put_resource(resource);
 }

@@ -56,6 +56,11 @@ pub fn repository<'s>(state: &'s State, service: &Service) -> (String, Option<&'
         if let Some(parent) = own.and_then(|it| it.parent.as_ref()) {
             return (parent.repository.clone(), own);
         }
+        // The restored volumes have other IDs.
+        let restored = status(state).and_then(|it| it.services.get(&service.spec.name)?.backup.as_ref());
+        if let Some(path) = restored.map(|it| &it.repository) {
+            return (path.clone(), state.resources().get::<BackupHistory>(path).map(|it| it.spec));
+        }
         let ids = BTreeSet::from_iter(records(state, service).into_values().map(|record| record.id.clone()));
         let is_orphan = |path: &str| state.services().iter().all(|it| repository_path(&it.spec) != path);
         let all = state.resources().all::<BackupHistory>();

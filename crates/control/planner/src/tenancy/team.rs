@@ -1,4 +1,4 @@
-//! Multi-tenancy: per-owner usage and quotas (docs/guides/quotas.md).
+//! Teams: what they own and share (docs/guides/access-control.md), and their quotas (docs/guides/quotas.md).
 //!
 //! - `ledger` adjusts the [`crate::index::Accounts`] for one decision and computes fair shares.
 //! - `admission` checks service specs against quotas.
@@ -12,6 +12,44 @@ mod ledger;
 mod view;
 
 pub use crate::quota::Quota;
-pub(crate) use admission::{admit, warnings};
+pub(crate) use admission::admit;
 pub(crate) use ledger::Ledger;
 pub use view::{quota_status, quota_statuses};
+
+use crate::error::ValidationError;
+use crate::state::State;
+use gantry_model::team::team_of;
+use gantry_rbac::Operation;
+use gantry_rbac::record::{RecordType, Team};
+use gantry_rbac::team::Allowance;
+
+/// Returns whether the object of `operation` belongs to `team`, or is shared with it.
+pub(crate) fn may_use(state: &State, team: &str, operation: &Operation<'_>) -> bool {
+    let stored = || Team::from_record(&state.rbac().get(&Team::key(team))?.record);
+    operation.team() == Some(team) || stored().is_some_and(|team| Allowance::new(team).covers(operation))
+}
+
+/// Checks that a team can be removed.
+///
+/// # Errors
+///
+/// Fails while it owns a cluster object, which a later team with its name would get.
+pub fn check_removal(state: &State, team: &str) -> Result<(), ValidationError> {
+    let services = state.services().iter().map(|it| ("service", &it.spec.name, &it.spec.labels));
+    let mut all = services
+        .chain(state.networks().iter().map(|it| ("network", &it.network.spec.name, &it.network.spec.labels)))
+        .chain(state.secrets().iter().map(|it| ("secret", &it.spec.name, &it.spec.labels)))
+        .chain(state.configs().iter().map(|it| ("config", &it.spec.name, &it.spec.labels)))
+        .chain(
+            state
+                .resources()
+                .iter()
+                .map(|it| &it.raw)
+                .map(|it| (it.kind.as_str(), &it.metadata.name, &it.metadata.labels)),
+        );
+    all.find(|(_, _, labels)| team_of(labels) == team).map_or(Ok(()), |(kind, name, _)| {
+        Err(ValidationError::Precondition(format!(
+            "cannot remove team {team}: it still has the {kind} {name}"
+        )))
+    })
+}

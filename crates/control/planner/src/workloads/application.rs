@@ -9,7 +9,6 @@ pub mod faults;
 pub mod objects;
 pub mod operations;
 pub mod order;
-pub mod ownership;
 pub mod ports;
 pub mod references;
 mod releases;
@@ -34,6 +33,7 @@ use gantry_model::service::{Service, ServiceSpec};
 use gantry_resources::application::{
     Application, ApplicationStatus, DeploymentStatus, SecretKey, Stage, is_unchanged,
 };
+use gantry_resources::git_repository::GitRepository;
 use gantry_resources::release::Release;
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
@@ -83,14 +83,16 @@ pub fn status(state: &State, name: &str) -> ApplicationStatus {
     state.resources().get::<Application>(name).map(|it| it.status.clone()).unwrap_or_default()
 }
 
-/// Returns whether deploying the spec `wanted` would leave the service unchanged. If `stored` has ownership
-/// labels that `wanted` omits, those labels do not count as a difference. [`is_unchanged`] would count them.
+/// Returns the labels that say which team an application, a stack or a Git repository of this name belongs to.
+pub fn owner_labels<'s>(state: &'s State, name: &'s str) -> Option<&'s BTreeMap<String, String>> {
+    let stored = |kind| Some(&state.resources().raw(&ResourceKey::new(kind, name))?.metadata.labels);
+    let of_service = services(state, name).next().map(|service| &service.spec.labels);
+    of_service.or_else(|| stored(Application::KIND)).or_else(|| stored(GitRepository::KIND))
+}
+
+/// Returns whether deploying the spec `wanted` would leave the service unchanged.
 pub fn is_up_to_date(state: &State, stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
-    let mut wanted = wanted.clone();
-    for (key, value) in ownership::selected(state, &stored.labels) {
-        wanted.labels.entry(key).or_insert(value);
-    }
-    is_unchanged(stored, &wanted, |target| references::network_id(state, target))
+    is_unchanged(stored, wanted, |target| references::network_id(state, target))
 }
 
 /// Returns whether a deployment must start an unchanged service because a container exited or was stopped.

@@ -16,7 +16,6 @@ use gantry_model::service::{
 use gantry_planner::application::{self, Deployer, Submission, ports, references};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{Change, Object, ObjectRef, Planner};
-use gantry_rbac::Grant;
 use gantry_rbac::record::{Entry, RecordType, User};
 use gantry_resources::application::{
     Application, Component, Condition, Dependency, DeploymentState, DeploymentStatus, LABEL_HASH,
@@ -257,38 +256,13 @@ fn a_rollback_waits_for_a_migration_that_has_completed_in_an_earlier_release() {
 }
 
 #[test]
-fn a_rollback_does_not_get_the_secret_of_another_owner() {
+fn a_rollback_does_not_take_a_secrets_name_for_the_prefix_of_an_id() {
     let mut cluster = Cluster::new(1);
-    let mut services = with_secret(single("web:1"), "word");
-    let grants = ["gantry.team=a", "gantry.team=b", "env=prod", "com.docker.stack.namespace=blog"];
-    let grants = grants.map(|label| format!("deployer,label={label}").parse::<Grant>().unwrap()).into();
-    let record = User { name: "alice".into(), grants, ..User::default() }.into();
-    let entry =
-        Entry { key: User::key("alice"), version: 0, created_at: jiff::Timestamp::UNIX_EPOCH, record };
-    cluster.world.apply(&[Change::force(Object::Rbac(Box::new(entry)))]);
-    let own = [("gantry.team", "a"), ("env", "prod")];
-    services.get_mut("web").unwrap().spec.labels.extend(labels(&own));
-    let mut id = cluster.create_secret("word", &[("gantry.team", "shared")]);
+    let (services, id) = (with_secret(single("web:1"), "word"), cluster.create_secret("word", &[]));
     cluster.deploy(services.clone());
     assert_eq!(cluster.rollback_refusal(&services), None);
-
     let by_prefix = with_secret(single("web:1"), &id.as_str()[..8]);
     assert!(cluster.rollback_refusal(&by_prefix).unwrap().contains("was removed"));
-    for (owner, is_refused) in
-        [(&[("gantry.team", "b"), ("env", "prod")][..], true), (&[][..], true), (&own[..], false)]
-    {
-        cluster.world.apply(&[Change::delete(ObjectRef::Secret(id))]);
-        id = cluster.create_secret("word", owner);
-        let refusal = cluster.rollback_refusal(&services).unwrap_or_default();
-        assert_eq!(
-            refusal.contains("secret word was recreated with a different owner"),
-            is_refused,
-            "{refusal}"
-        );
-        assert_eq!(refusal.is_empty(), !is_refused);
-        let unselected = with_secret(single("web:1"), "word");
-        assert_eq!(cluster.rollback_refusal(&unselected), None, "no grant selects this service");
-    }
 }
 
 #[test]
@@ -650,20 +624,6 @@ fn a_deployment_reverts_changes_that_kept_the_hash_label() {
         cluster.deploy(services.clone());
         assert_eq!(cluster.service("web").unwrap().spec, deployed.spec, "edit {index}");
     }
-}
-
-#[test]
-fn an_ownership_label_that_the_deployment_lacks_is_no_change() {
-    let mut cluster = Cluster::new(1);
-    cluster.deploy(single("web:1"));
-    let grants = ["deployer,label=team=a".parse::<Grant>().unwrap()].into();
-    let record = User { name: "alice".into(), grants, ..User::default() }.into();
-    let entry =
-        Entry { key: User::key("alice"), version: 0, created_at: jiff::Timestamp::UNIX_EPOCH, record };
-    cluster.world.apply(&[Change::force(Object::Rbac(Box::new(entry)))]);
-    let id = cluster.service("web").unwrap().id.clone();
-    cluster.world.update(&id, |spec| spec.labels.extend(labels(&[("team", "a")])));
-    assert!(cluster.deploy(single("web:1")).changed.is_empty());
 }
 
 #[test]

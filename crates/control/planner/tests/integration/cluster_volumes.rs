@@ -226,13 +226,13 @@ fn a_service_does_not_get_a_volume_that_another_team_has_created_under_its_name(
     let volume = ClusterVolume { driver: "disks".into(), ..ClusterVolume::default() };
     let mut raw = RawResource::new(ClusterVolume::KIND, "data-1", &volume);
     raw.metadata.id = ResourceId::parse("id").expect("an id");
-    raw.metadata.labels = [("gantry.same".into(), "team".into()), ("team".into(), "b".into())].into();
+    raw.metadata.labels = [("gantry.team".into(), "b".into())].into();
     site.world.apply(&kinds::put(&site.world.state, &raw, PutMode::Apply, site.world.now).expect("a volume"));
     let db = site.world.create(mounting("db", 1, "data-{{.Task.Slot}}", false));
     site.steps(12);
-    assert!(site.pending(&db).contains("restricted to the label team=b"), "{}", site.pending(&db));
+    assert!(site.pending(&db).contains("belongs to another team"), "{}", site.pending(&db));
     let mut own = mounting("own", 1, "data-1", false);
-    own.task_template.container_spec.as_mut().expect("a container").labels.insert("team".into(), "b".into());
+    own.labels.insert("gantry.team".into(), "b".into());
     site.world.create(own);
     site.steps(12);
     assert_eq!(Vec::from_iter(site.holders().iter().map(|task| task.service_name.clone())), ["own"]);
@@ -257,16 +257,22 @@ fn a_local_volume_and_a_cluster_volume_cannot_have_the_same_name() {
 }
 
 #[test]
-fn a_mount_that_was_admitted_by_label_does_not_get_another_volume_with_the_same_name() {
+fn a_team_gets_the_volume_of_another_once_it_is_shared() {
+    use gantry_rbac::record::{Entry, RecordType, Team};
     let mut site = Site::new(&["a"]);
     site.put("data", |_| {});
     let mut spec = mounting("db", 1, "data", false);
-    let mount = &mut spec.task_template.container_spec.as_mut().expect("a container").mounts[0];
-    mount.volume_options.get_or_insert_default().labels =
-        [("gantry.same".into(), "team".into()), ("team".into(), "b".into())].into();
+    spec.labels.insert("gantry.team".into(), "b".into());
     let db = site.world.create(spec);
     site.steps(12);
-    assert!(site.pending(&db).contains("it lacks the label team=b"), "{}", site.pending(&db));
+    assert!(site.pending(&db).contains("does not share it with team b"), "{}", site.pending(&db));
+
+    let allow = vec!["use,kind=volume,team=default,name=data".parse().expect("a grant")];
+    let record = Team { name: "b".into(), allow }.into();
+    let entry = Entry { key: Team::key("b"), version: 0, created_at: site.world.now, record };
+    site.world.apply(&[gantry_planner::Change::force(gantry_planner::Object::Rbac(Box::new(entry)))]);
+    site.steps(12);
+    assert_eq!(site.holders().len(), 1);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::world::{World, node, replicated, set_image};
 use gantry_model::job::JobAction;
 use gantry_model::node::Availability;
 use gantry_model::service::ServiceSpec;
-use gantry_model::team::OWNER_LABEL;
+use gantry_model::team::TEAM_LABEL;
 use gantry_planner::job;
 use gantry_planner::offer::{self, Event, Launch, Offer, Progress, Session, SubscribeRequest};
 use jiff::SignedDuration;
@@ -107,7 +107,7 @@ fn offers_follow_the_room_and_are_rescinded_declined_or_expire() {
 fn offers_stay_within_the_quota_and_begin_with_reserved_room() {
     let mut world = World::new(4);
     for (number, owner) in [(1, "b"), (4, "a")] {
-        world.change_node(number, |node| drop(node.spec.labels.insert(OWNER_LABEL.into(), owner.into())));
+        world.change_node(number, |node| drop(node.spec.labels.insert(TEAM_LABEL.into(), owner.into())));
     }
     world.quota("a", "cpu=6");
     world.set(crate::maintenance::KIND, "w", "nodes=host4|schedule=2026-02-01|duration=1h");
@@ -135,7 +135,7 @@ fn the_leader_takes_all_tasks_or_none_and_no_room_twice() {
     world.quota("a", "cpu=5");
     launch(&mut world, "a", Some(1), vec![task("first", "app", 3)]).unwrap();
     let mut scheduled = task("t", "app", 1);
-    scheduled.labels.insert(OWNER_LABEL.into(), "b".into());
+    scheduled.labels.insert(TEAM_LABEL.into(), "b".into());
     // No plan has been made yet.
     for (owner, number, tasks, reason) in [
         (
@@ -153,7 +153,7 @@ fn the_leader_takes_all_tasks_or_none_and_no_room_twice() {
         ("a", 2, vec![task("t", "app", 1), task("first", "app", 1)], "service a_first already exists"),
         ("a", 2, vec![task("t", "app", 1), task("t", "app", 1)], "service a_t already exists"),
         ("a", 2, vec![task("t", "app", 0)], "reservation is required"),
-        ("a", 2, vec![scheduled], "label gantry.owner"),
+        ("a", 2, vec![scheduled], "label gantry.team"),
         ("a", 2, vec![], "between 1 and 100 tasks"),
         ("a_b", 2, vec![task("t", "app", 1)], "invalid scheduler name"),
     ] {

@@ -8,7 +8,6 @@ use gantry_model::service::{
     Scale, Service, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder, UpdateState,
 };
 use gantry_model::task::TaskState;
-use gantry_model::team::OWNER_LABEL;
 use gantry_planner::{Change, Object, team, validate};
 use serde_json::json;
 
@@ -105,23 +104,11 @@ fn storage_is_the_sizes_of_volumes_and_of_the_writable_layer() {
 }
 
 #[test]
-fn a_service_changes_its_owner_only_into_a_quota_with_room() {
-    let (mut world, id) = full(UpdateOrder::StopFirst);
-    let to = |owner| owned(replicated("web", 4), owner, 1, 0);
-    for owner in ["", "b"] {
-        assert!(refusal(&world, to(owner)).contains("the current owner, a, has a quota"));
+fn a_service_cannot_leave_its_team() {
+    let (world, _) = full(UpdateOrder::StopFirst);
+    for team in ["", "b"] {
+        assert!(refusal(&world, owned(replicated("web", 4), team, 1, 0)).contains("cannot change the team"));
     }
-    world.quota("b", "cpu=3");
-    assert!(refusal(&world, to("b")).starts_with("quota of b exceeded: cpu limit is 3"));
-    world.quota("b", "cpu=4");
-    world.update(&id, |spec| drop(spec.labels.insert(OWNER_LABEL.into(), "b".into())));
-    world.steps(15);
-    assert_eq!((world.used("a"), world.used("b")), (0, 4));
-
-    world.create(owned(replicated("other", 1), "a", 1, 0));
-    let service = world.service(&id);
-    let back = validate::returned_spec(&world.state, service.previous_spec.as_ref().unwrap(), &service);
-    assert!(back.unwrap_err().to_string().starts_with("quota of a exceeded: cpu limit is 4"));
     let mut forged = replicated("forged", 1);
     forged.task_template.owner = "a".into();
     assert_eq!(validate::service_spec(&world.state, forged, None).unwrap().task_template.owner, "");

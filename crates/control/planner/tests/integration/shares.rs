@@ -4,7 +4,7 @@ use crate::teams::owned;
 use crate::world::{World, global, replicated};
 use gantry_model::id::ServiceId;
 use gantry_model::task::TaskState;
-use gantry_model::team::OWNER_LABEL;
+use gantry_model::team::TEAM_LABEL;
 use std::time::Instant;
 
 fn counts<const N: usize>(world: &World, ids: [&ServiceId; N]) -> [usize; N] {
@@ -101,7 +101,7 @@ fn services_and_jobs_without_failover_keep_their_room_and_a_quota_ends_a_claim()
 #[test]
 fn a_reserved_node_takes_the_tasks_of_its_owner_and_global_ones_of_nobody() {
     let mut world = World::new(2);
-    world.change_node(2, |node| drop(node.spec.labels.insert(OWNER_LABEL.into(), "a".into())));
+    world.change_node(2, |node| drop(node.spec.labels.insert(TEAM_LABEL.into(), "a".into())));
     let own = world.create(owned(replicated("own", 2), "a", 0, 0));
     let other = world.create(owned(replicated("other", 5), "b", 1, 0));
     let plain = world.create(replicated("plain", 2));
@@ -111,7 +111,7 @@ fn a_reserved_node_takes_the_tasks_of_its_owner_and_global_ones_of_nobody() {
         [&own, &other, &plain, &agent, &theirs].map(|id| world.spread(id)),
         [[1, 1], [4, 0], [2, 0], [1, 1], [1, 0]]
     );
-    assert!(world.reasons(&other)[0].contains("1 node reserved for another owner"));
+    assert!(world.reasons(&other)[0].contains("1 node reserved for another team"));
 }
 
 /// Prints the scheduling overhead of owners. For a large cluster, run `GANTRY_NODES=10000 cargo xtask test

@@ -9,7 +9,7 @@ use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::job::JobAction;
 use gantry_model::service::{ServiceMode, ServiceSpec, TaskResources, UpdateConfig, UpdateOrder};
 use gantry_model::task::TaskState;
-use gantry_model::team::OWNER_LABEL;
+use gantry_model::team::TEAM_LABEL;
 use gantry_planner::kinds::{self, PutMode};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{Change, State, job, team};
@@ -24,7 +24,7 @@ pub fn owned(mut spec: ServiceSpec, owner: &str, cpus: i64, gibibytes: i64) -> S
         TaskResources { nano_cpus: cpus * CPU, memory_bytes: gibibytes << 30, ..TaskResources::default() };
     spec.task_template.resources.limits = Some(size.clone());
     spec.task_template.resources.reservations = Some(size);
-    spec.labels.extend((!owner.is_empty()).then(|| (OWNER_LABEL.to_owned(), owner.to_owned())));
+    spec.labels.extend((!owner.is_empty()).then(|| (TEAM_LABEL.to_owned(), owner.to_owned())));
     spec
 }
 

@@ -68,8 +68,8 @@ impl Containers {
         endpoints::check_shared(&spec)?;
         let image = request.image_id.as_ref().unwrap_or(&spec.image);
         let image = self.image_for(image, request.platform.as_deref())?;
-        crate::label_guard::check_image(&spec.image, &image.program.labels, &spec.program.labels)?;
-        self.check_label_guard(&mut spec)?;
+        self.context.check_team(&spec.program.labels, "image", &spec.image, &image.program.labels)?;
+        self.check_references(&mut spec)?;
         spec.program = merge::merge(spec.program, &image.program)?;
         let mut warnings: Vec<String> = image.warning.into_iter().collect();
         self.complete(&mut spec, &mut warnings)?;
@@ -152,7 +152,6 @@ impl Containers {
         let (id, lower) = (record.id.clone(), record.rootfs.lower.clone());
         self.hold_images(&id, &mut record.mounts).await?;
         self.volumes.prepare(&id, &mut record.mounts, Some(&lower)).await?;
-        self.check_volume_creators(&record)?;
         let container = Arc::new(Container::new(record));
         self.index.save(&container).await?;
         self.index.insert(Arc::clone(&container));

@@ -2,13 +2,13 @@
 
 use crate::error::{Result, parameter};
 use gantry_model::container::{HealthCheck, ProcessConfig, clean_path};
+use gantry_model::team::TEAM_LABEL;
 
 /// Returns whether `key` is one of the reserved labels that name a container's owning task, run or function.
 /// The daemon acts on these labels, so they are never inherited from images.
 pub fn is_own_label(key: &str) -> bool {
     key.starts_with("com.docker.swarm.")
         || key.starts_with("gantry.task.")
-        || key.starts_with(crate::label_guard::LABEL_SAME)
         || matches!(key, "gantry.run" | "gantry.function.host")
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn merge(mut user: ProcessConfig, image: &ProcessConfig) -> Result<Pr
     take_if_empty(&mut user.working_dir, &image.working_dir);
     user.exposed_ports.extend(&image.exposed_ports);
     user.volumes.extend(image.volumes.iter().cloned());
-    for (key, value) in image.labels.iter().filter(|(key, _)| !is_own_label(key)) {
+    for (key, value) in image.labels.iter().filter(|(key, _)| !is_own_label(key) && *key != TEAM_LABEL) {
         user.labels.entry(key.clone()).or_insert_with(|| value.clone());
     }
     if user.stop_signal.as_deref().unwrap_or_default().is_empty() {

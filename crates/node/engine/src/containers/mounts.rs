@@ -4,6 +4,7 @@ use crate::error::{Result, parameter};
 use crate::view::MountPoint;
 use gantry_model::container::{ContainerMount, MountSource, Propagation, ReadOnlyDepth, Spec, clean_path};
 use gantry_model::task_volume::{AnonymousVolumes, is_node_bound};
+use gantry_model::team::{set_team, team_of};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -43,7 +44,20 @@ pub(crate) fn view(mount: &ContainerMount, volume_path: impl FnOnce(&str) -> Pat
 /// Returns all of a container's mounts, with parents sorted before their children.
 ///
 /// `from` holds the writable flag and the mounts of each `--volumes-from` container.
+///
+/// A volume that is created for a mount belongs to the container's team. Snapshots are read-only.
 pub(crate) fn plan(spec: &Spec, from: Vec<(bool, Vec<ContainerMount>)>) -> Result<Vec<ContainerMount>> {
+    let mut mounts = collect(spec, from)?;
+    for mount in &mut mounts {
+        if let MountSource::Volume { name, labels, .. } = &mut mount.source {
+            mount.rw &= gantry_model::task_volume::snapshot_id(name).is_none();
+            set_team(labels, team_of(&spec.program.labels));
+        }
+    }
+    Ok(mounts)
+}
+
+fn collect(spec: &Spec, from: Vec<(bool, Vec<ContainerMount>)>) -> Result<Vec<ContainerMount>> {
     let mut inherited = BTreeMap::new();
     for (writable, mounts) in from {
         for mut mount in mounts {

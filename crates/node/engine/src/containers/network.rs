@@ -116,7 +116,7 @@ impl Containers {
         let reference = if id.is_empty() { name } else { id.as_str() };
         if record.spec.program.labels.contains_key(TASK_LABEL) || self.sandboxes.network(reference).is_some()
         {
-            return Ok(membership);
+            return self.check_network_team(record, reference).map(|()| membership);
         }
         let unknown = || Error::NoSuchNetwork(name.to_owned());
         let Some(source) = self.sandboxes.source() else { return Err(unknown()) };
@@ -130,7 +130,18 @@ impl Containers {
         }
         // The managers assign the MAC address.
         membership.wanted.mac = None;
-        Ok(membership)
+        self.check_network_team(record, membership.network_id.as_str()).map(|()| membership)
+    }
+
+    fn check_network_team(&self, record: &Record, reference: &str) -> Result<()> {
+        // A build step has no labels, and has been admitted on this node.
+        let found = self.sandboxes.networks().inspect(reference).ok().filter(|_| !record.is_transient());
+        match found.map(|network| network.spec) {
+            Some(spec) if !spec.ingress && !matches!(spec.name.as_str(), "bridge" | "host" | "none") => {
+                self.context.check_team(&record.spec.program.labels, "network", &spec.name, &spec.labels)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the container's extra /etc/hosts entries, expanding `host-gateway` to the configured

@@ -48,7 +48,6 @@ impl Containers {
             let lower = is_new.then_some(&old.rootfs.lower[..]);
             self.volumes.prepare(id, std::slice::from_mut(mount), lower).await?;
         }
-        self.check_volume_creators(&new)?;
         // A container takes its SELinux labels from the one whose namespaces it shares.
         let has_moved = (&new.spec.pid, &new.spec.ipc) != (&old.spec.pid, &old.spec.ipc);
         let confinement = if has_moved { self.confinement(&new.spec)? } else { old.confinement.clone() };

@@ -43,29 +43,22 @@ pub enum Conflict {
         /// Link alias.
         alias: String,
     },
-    /// A regular user's container tried to share resources with a container that belongs to an administrator.
-    #[error("cannot share resources with container {0} because that container belongs to an administrator")]
-    Administrators(String),
-    /// A task would mount a volume that a user of another team has created.
+    /// A confined container would share resources with one that has access to the host.
     #[error(
-        "volume {name} was created by a user who is restricted to the label {label}, which this service lacks. \
-         Remove the volume, use another name, or share it by adding the label to the mount's volume labels"
+        "cannot share resources with container {0}, because it has got access to the host. Deploy the service again"
     )]
-    VolumeOfOtherOwner {
-        /// Volume name.
-        name: String,
-        /// The volume's ownership label, as `KEY=VALUE`.
-        label: String,
-    },
-    /// The request references an object that belongs to another owner.
-    #[error("{kind} {name} belongs to another owner (the {kind} lacks the label {label})")]
-    SomebodyElses {
-        /// Object type: `container`, `volume` or `image`.
+    HasHostAccess(String),
+    /// The request refers to an object of another team. The client may not be allowed to know which one.
+    #[error(
+        "{kind} {name} belongs to another team, which does not share it with team {team}. Use another name"
+    )]
+    OtherTeam {
+        /// Object type: `container`, `volume`, `network` or `image`.
         kind: &'static str,
         /// Object name.
         name: String,
-        /// The required label, as `KEY=VALUE`.
-        label: String,
+        /// The team of the request.
+        team: String,
     },
     /// The exec instance has already been started.
     #[error("exec command {exec} {}", if *has_ended { "has already run" } else { "is already running" })]

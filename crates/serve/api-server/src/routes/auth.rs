@@ -6,6 +6,7 @@ mod audit;
 mod providers;
 mod records;
 mod sockets;
+mod teams;
 mod tokens;
 mod users;
 
@@ -25,6 +26,11 @@ pub(super) fn routes() -> Routes {
         .endpoint(|daemon, audit, it: UpdateUser| update(daemon, audit, it.name, it.version, it.body))
         .endpoint(users::remove)
         .endpoint(users::set_password)
+        .endpoint(teams::list)
+        .endpoint(teams::create)
+        .endpoint(teams::inspect)
+        .endpoint(teams::update)
+        .endpoint(teams::remove)
         .endpoint(|daemon, _: ListGroups| list::<Group>(daemon))
         .endpoint(|daemon, audit, it: CreateGroup| create(daemon, audit, it.body))
         .endpoint(|daemon, it: InspectGroup| inspect::<Group>(daemon, it.name))

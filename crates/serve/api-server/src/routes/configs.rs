@@ -57,10 +57,7 @@ async fn update(
     call: RequestContext,
     Json(mut spec): Json<DataSpec>,
 ) -> Reply {
-    if !principal.is_unlimited() {
-        let old = daemon.cluster.config(&id).await?.spec;
-        admission::data(&principal, Kind::Config, &mut spec, Some(&old))?;
-    }
+    admission::data(&principal, Kind::Config, &mut spec, Some(&daemon.cluster.config(&id).await?.spec))?;
     daemon.cluster.update_config(&id, version(&call)?, spec).await?;
     stream::empty(StatusCode::OK)
 }

@@ -282,7 +282,8 @@ async fn update(
     principal.audit_event.is_about(verb.as_str(), resource.kind.as_str(), &resource.name);
     principal.require(&resource.operation(verb))?;
     if admission::host::has_priority(&body.resources) {
-        principal.require(&Operation::named(Verb::Use, Kind::Privileged, "priority"))?;
+        admission::Admission::new(&daemon.authorizer, &principal, &resource.labels)
+            .part(Kind::Privileged, "priority")?;
     }
     if !principal.is_unlimited() && body.resources != Default::default() {
         // Quotas are computed from the service spec, so a direct update would bypass them.

@@ -14,7 +14,7 @@ use gantry_engine::error::Conflict;
 use gantry_engine::{ExecSpec, ExecStart, ExecView, Processes};
 use gantry_http_server::websocket::{Handshake, Payload};
 use gantry_http_server::{ApiError, Hijack, InputEnd, Json, Reply, RequestContext, stream};
-use gantry_rbac::{Kind, Operation, Verb};
+use gantry_rbac::Kind;
 use http::{HeaderMap, StatusCode};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -37,7 +37,9 @@ async fn create(
         return Err(ApiError::bad_request("No exec command specified"));
     }
     if body.privileged {
-        principal.require(&Operation::named(Verb::Use, Kind::Privileged, "mode"))?;
+        let labels = daemon.engine.containers.get(&id)?.spec.program.labels;
+        gantry_auth::admission::Admission::new(&daemon.authorizer, &principal, &labels)
+            .part(Kind::Privileged, "mode")?;
     }
     let spec = ExecSpec {
         cmd: body.cmd,

@@ -11,7 +11,7 @@ use gantry_api::network::{
     EndpointResource, NetworkCreateBody, NetworkCreateResponse, NetworkInspect, NetworksPruned,
 };
 use gantry_api::time::parse_bound;
-use gantry_auth::admission::host::HostAdmission;
+use gantry_auth::admission::Admission;
 use gantry_auth::resource::Resource;
 use gantry_auth::{PinnedId, Principal, admission};
 use gantry_engine::filter::NameFilter;
@@ -23,7 +23,7 @@ use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::overlay::IpFamily;
 use gantry_model::service::NetworkAttachmentConfig;
 use gantry_network::Networks;
-use gantry_rbac::{Labels, Verb};
+use gantry_rbac::Verb;
 use http::StatusCode;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -268,10 +268,14 @@ async fn connect(
 ) -> Reply {
     let network = network_name(&daemon, &id).await?;
     let container = changed(&daemon, &principal, body.container)?;
-    let host =
-        HostAdmission { authorizer: &daemon.authorizer, principal: &principal, labels: &Labels::new() };
-    let network =
-        if principal.is_unlimited() { network } else { admission::network::join(host, &network).await? };
+    let network = match principal.is_alone() {
+        true => network,
+        false => {
+            let labels = daemon.engine.containers.get(&container)?.spec.program.labels;
+            admission::network::join(Admission::new(&daemon.authorizer, &principal, &labels), &network)
+                .await?
+        }
+    };
     let mut settings = body.endpoint_config.unwrap_or_default();
     // Clients echo inspect data back, so a MAC address derived from the IP address is not an explicit
     // request.

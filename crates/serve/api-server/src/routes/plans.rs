@@ -166,6 +166,7 @@ impl<'s> Source<'s> {
             return Err(ApiError::conflict(format!("service {name} has no backups. Set x-gantry.backup")));
         }
         let path = match from {
+            None if destination.is_none() => gantry_planner::recovery::repository(state, service).0,
             None => repository_path(&service.spec),
             Some(path) if is_repository_path(&path) => path,
             Some(name) => {

@@ -160,7 +160,7 @@ async fn put(
         None => (Verb::Create, PutMode::Create, StatusCode::CREATED),
     };
     if kind.name == GitRepository::KIND {
-        gantry_git::admit(&principal, &state, &mut resource)?;
+        gantry_git::admit(&daemon.authorizer, &principal, &state, &mut resource)?;
     } else {
         require_for_resource(&principal, verb, kind, &resource.metadata)?;
     }

@@ -88,9 +88,7 @@ async fn update(
     call: RequestContext,
     Json(mut spec): Json<DataSpec>,
 ) -> Reply {
-    if !principal.is_unlimited() {
-        admission::data(&principal, Kind::Secret, &mut spec, Some(&daemon.cluster.secret(&id).await?.spec))?;
-    }
+    admission::data(&principal, Kind::Secret, &mut spec, Some(&daemon.cluster.secret(&id).await?.spec))?;
     daemon.cluster.update_secret(&id, version(&call)?, spec).await?;
     stream::empty(StatusCode::OK)
 }

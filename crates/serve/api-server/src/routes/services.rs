@@ -201,7 +201,7 @@ fn unknown_labels(spec: &ServiceSpec) -> Vec<String> {
             && !gantry_model::handover::is_label(key)
             && !key.starts_with(job::PREFIX)
             && !key.starts_with(gantry_model::update_strategy::PREFIX)
-            && ![team::OWNER_LABEL, team::SCHEDULER_LABEL].contains(&key.as_str())
+            && ![team::TEAM_LABEL, team::SCHEDULER_LABEL].contains(&key.as_str())
             && ![
                 gantry_model::service::LIFECYCLE_LABEL,
                 job::SINGLETON_LABEL,
@@ -262,8 +262,10 @@ async fn update(
         Some("previous") => Rollback::Previous,
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
     };
+    let mut may_update = true;
     if !call.is_own_client || !call.since(52) || !principal.policy.entries().is_empty() {
         let old = daemon.cluster.service(&id).await?;
+        may_update = principal.may(&Resource::service(&old).operation(Verb::Update));
         if !call.since(52) {
             extensions::keep_swap(&mut spec, &old);
         }
@@ -271,7 +273,7 @@ async fn update(
         if !call.is_own_client && rollback == Rollback::No {
             ignored.extend(extensions::complete(&mut spec, &old)?);
             // A user who may only restart the service must not change its image.
-            if principal.may(&Resource::service(&old).operation(Verb::Update)) {
+            if may_update {
                 let resolve = |name: &str| daemon.images.resolve(name).ok().map(|id| id.to_string());
                 ignored.extend(extensions::follow_tag(&mut spec, &old, resolve));
             }
@@ -288,11 +290,15 @@ async fn update(
         }
         id = old.id.to_string();
     }
-    take_auth(&mut spec, &call);
+    // A user who may only scale the service must not replace its registry credentials.
+    if may_update {
+        take_auth(&mut spec, &call);
+    }
     ignored.extend(without_effect(&spec));
     ignored.extend(routing_warnings(&daemon, &spec));
     let from = match call.query.text("registryAuthFrom") {
         None | Some("spec") => RegistryAuthFrom::Spec,
+        Some("previous-spec") if !may_update => RegistryAuthFrom::Spec,
         Some("previous-spec") => RegistryAuthFrom::PreviousSpec,
         Some(other) => {
             return Err(ApiError::bad_request(format!("unsupported registryAuthFrom value: {other}")));

@@ -4,11 +4,22 @@ use crate::Principal;
 use crate::resource::{Resource, application_resource, release_service, service_pattern};
 use gantry_http_server::ApiError;
 use gantry_model::service::Service;
+use gantry_model::team::team_of;
 use gantry_planner::{State, application};
 use gantry_rbac::{Kind, Labels, Verb};
 use gantry_resources::Metadata;
 use gantry_resources::application::Application;
 use std::sync::Arc;
+
+/// Checks that an application of this name is new, or belongs to `team`.
+///
+/// # Errors
+///
+/// Returns 409 if it belongs to another team.
+pub fn check_team(principal: &Principal, state: &State, name: &str, team: &str) -> Result<(), ApiError> {
+    let other = application::owner_labels(state, name).filter(|labels| team_of(labels) != team);
+    other.map_or(Ok(()), |labels| Err(principal.name_in_use("application", name, labels)))
+}
 
 /// Requires the `verb` permission on every service of an application.
 ///

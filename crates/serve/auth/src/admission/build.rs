@@ -1,9 +1,10 @@
 //! Admission control for builds. The permissions that a Dockerfile needs are not known until the build runs.
 //! The builder therefore checks each step against the client's current permissions.
 
-use super::host::HostAdmission;
+use super::Admission;
 use super::{container, image, network};
 use crate::Authorizer;
+use crate::resource::Resource;
 use crate::{AuditEvent, Principal, Source};
 use gantry_builder::error::Cause;
 use gantry_builder::{BuildPolicy, BuiltImage, Error, Tenant};
@@ -12,7 +13,7 @@ use gantry_http_server::ApiError;
 use gantry_images::Image;
 use gantry_model::container::{NetworkMode, Spec};
 use gantry_model::reference::Reference;
-use gantry_model::team::OWNER_LABEL;
+use gantry_model::team::TEAM_LABEL;
 use gantry_rbac::record::{Socket, User};
 use gantry_rbac::{Identity, Kind, Labels, Operation, Verb};
 use http::StatusCode;
@@ -133,8 +134,7 @@ impl AdmittedBuild {
         }
     }
 
-    /// Checks that the client may store the built image under `names`. Returns the image with the client's
-    /// ownership labels added.
+    /// Checks that the client may store the built image under `names`. Returns the image with its team.
     ///
     /// # Errors
     ///
@@ -142,14 +142,13 @@ impl AdmittedBuild {
     pub fn image(&self, built: &Arc<BuiltImage>, names: &[Reference]) -> Result<Arc<BuiltImage>, Error> {
         let found = crate::lookup::image_labels(&built.config);
         let labels = self.decide(|principal| {
-            own(&self.authorizer, principal, names, found.clone()).or_else(|_| {
-                // The Dockerfile or base image carries another team's labels. The client's grant takes
-                // precedence.
-                let (keys, mut labels) = (principal.permissions.deciding_keys(), found.clone());
-                labels.retain(|key, _| key != OWNER_LABEL && !keys.contains(key.as_str()));
-                labels.extend(built.request.options.labels.clone());
-                own(&self.authorizer, principal, names, labels)
-            })
+            // The request chooses the team and the labels that grants select, not the Dockerfile or a base image.
+            let (keys, mut labels) = (principal.permissions.deciding_keys(), found.clone());
+            labels.retain(|key, _| key != TEAM_LABEL && !keys.contains(key.as_str()));
+            let requested = built.request.options.labels.iter();
+            let requested = requested.filter(|(key, _)| *key == TEAM_LABEL || keys.contains(key.as_str()));
+            labels.extend(requested.map(|(key, value)| (key.clone(), value.clone())));
+            own(&self.authorizer, principal, names, labels)
         })?;
         if labels == found {
             return Ok(Arc::clone(built));
@@ -184,15 +183,17 @@ impl AdmittedBuild {
 
     /// Admits a build step, which needs the same permissions as an equivalent container.
     async fn admit(&self, principal: &Principal, spec: &mut Spec) -> Result<(), ApiError> {
-        if principal.is_unlimited() {
+        if principal.is_alone() {
             return Ok(());
         }
-        let host = HostAdmission { authorizer: &self.authorizer, principal, labels: &self.labels };
+        let host = Admission::new(&self.authorizer, principal, &self.labels);
         host.confinement(spec)?;
         match &mut spec.network {
             NetworkMode::Named(name) => *name = network::join(host, name).await?,
             NetworkMode::Container(other) => {
-                *other = container::enter(&self.authorizer, principal, other)?.id.to_string()
+                let view = container::enter(&self.authorizer, principal, other)?;
+                host.check_team(&Resource::container(&view).operation(Verb::Use))?;
+                *other = view.id.to_string();
             }
             NetworkMode::Host | NetworkMode::Sandbox(_) | NetworkMode::None => {}
         }
@@ -238,7 +239,8 @@ impl BuildPolicy for AdmittedBuild {
                 // The name is a prefix of the image ID.
                 Err(_) if image::may(principal, Verb::Use, &id, &image.repo_tags, &labels) => Ok(()),
                 Err(_) => Err(principal.refuse(&operation)),
-            }
+            }?;
+            Admission::new(&self.authorizer, principal, &self.labels).check_team(&operation)
         })?;
         self.audit_begin(Verb::Use, shown).map_err(|error| self.refusal(error))
     }
@@ -262,7 +264,7 @@ impl BuildPolicy for AdmittedBuild {
             if principal.is_fork() {
                 return Err(ApiError::denied(format!("a pull request from a fork cannot fetch from {what}")));
             }
-            let host = HostAdmission { authorizer: &self.authorizer, principal, labels: &self.labels };
+            let host = Admission::new(&self.authorizer, principal, &self.labels);
             host.part(Kind::HostNetwork, "download").map_err(|mut refusal| {
                 refusal.message +=
                     &format!(". You need this permission because the daemon would fetch from {what} using the host's network");

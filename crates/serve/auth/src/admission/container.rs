@@ -1,7 +1,6 @@
 //! Container admission.
 
-use super::host::HostAdmission;
-use super::{image, network, volume};
+use super::{Admission, Refusals, image, network, volume};
 use crate::Authorizer;
 use crate::Principal;
 use crate::resource::Resource;
@@ -41,12 +40,18 @@ async fn admit(
 ) -> Result<(), ApiError> {
     let name = request.name.as_deref().unwrap_or_default().trim_start_matches('/');
     principal.own(Kind::Container, name, &mut request.spec.program.labels, None)?;
-    if principal.is_unlimited() {
+    if principal.is_alone() {
         return Ok(());
     }
-    let labels = request.spec.program.labels.clone();
-    check_labels(&labels)?;
-    let (host, spec) = (HostAdmission { authorizer, principal, labels: &labels }, &mut request.spec);
+    let (labels, refusals) = (request.spec.program.labels.clone(), Refusals::default());
+    check_labels(principal, &labels)?;
+    let checked =
+        contents(Admission::new(authorizer, principal, &labels).collecting(&refusals), request).await;
+    refusals.finish(checked)
+}
+
+async fn contents(host: Admission<'_>, request: &mut CreateRequest) -> Result<(), ApiError> {
+    let spec = &mut request.spec;
     host.confinement(spec)?;
     host.log(&spec.log)?;
     volume::driver(host, &spec.volume_driver, &Labels::new())?;
@@ -55,28 +60,21 @@ async fn admit(
         match &mut mount.source {
             MountSource::Volume { name, driver, options, labels, .. } => {
                 volume::driver(host, driver, options)?;
-                volume::check_no_reservation(labels)?;
-                volume::mount(authorizer, principal, name, labels)?;
+                volume::check_no_reservation(host.principal, labels, options)?;
+                volume::mount(host, name, labels)?;
             }
-            MountSource::Image { name, .. } => {
-                *name = image::require(authorizer, principal, Verb::Use, name)?
-            }
+            MountSource::Image { name, .. } => *name = image::run(host, name)?,
             MountSource::Bind { .. } | MountSource::Tmpfs { .. } => {}
         }
     }
-    neighbours(authorizer, principal, spec)?;
+    neighbours(host, spec)?;
     if let NetworkMode::Named(name) = &mut spec.network {
         *name = network::join(host, name).await?;
     }
     for (name, endpoint) in std::mem::take(&mut request.networks) {
         request.networks.insert(network::join(host, &name).await?, endpoint);
     }
-    request.image_id = Some(image::require(
-        authorizer,
-        principal,
-        Verb::Use,
-        request.image_id.as_ref().unwrap_or(&request.spec.image),
-    )?);
+    request.image_id = Some(image::run(host, request.image_id.as_ref().unwrap_or(&request.spec.image))?);
     Ok(())
 }
 
@@ -85,8 +83,8 @@ async fn admit(
 /// # Errors
 ///
 /// Returns 403 if any label is reserved for task containers.
-pub fn check_labels(labels: &Labels) -> Result<(), ApiError> {
-    match labels.keys().find(|key| gantry_engine::is_own_label(key)) {
+pub fn check_labels(principal: &Principal, labels: &Labels) -> Result<(), ApiError> {
+    match labels.keys().find(|key| gantry_engine::is_own_label(key) && !principal.is_unlimited()) {
         Some(key) => Err(ApiError::denied(format!(
             "the label {key} is reserved for containers that run a service's tasks"
         ))),
@@ -96,7 +94,8 @@ pub fn check_labels(labels: &Labels) -> Result<(), ApiError> {
 
 /// Requires access to every container that the new container references through links, shared namespaces or
 /// shared volumes.
-fn neighbours(authorizer: &Authorizer, principal: &Principal, spec: &mut Spec) -> Result<(), ApiError> {
+fn neighbours(host: Admission<'_>, spec: &mut Spec) -> Result<(), ApiError> {
+    let Admission { authorizer, principal, .. } = host;
     // Avoid a 404, which would make clients pull the image.
     let invalid = |error: ApiError| {
         if error.status == http::StatusCode::NOT_FOUND { ApiError::bad_request(error.message) } else { error }
@@ -145,7 +144,8 @@ pub fn enter(
     if principal.is_unlimited() {
         return Ok(view);
     }
-    let host = HostAdmission { authorizer, principal, labels: &view.spec.program.labels };
+    let host =
+        Admission { is_existing: true, ..Admission::new(authorizer, principal, &view.spec.program.labels) };
     let inherits = |mut refusal: ApiError| {
         refusal.message += &format!(
             ". You need this permission to access container {} because the container uses it",

@@ -1,8 +1,7 @@
 //! Admission control for host access. Most host features effectively give a container root access to the
 //! host, so each feature requires a separate permission.
 
-use crate::Authorizer;
-use crate::Principal;
+use super::Admission;
 use crate::sockets::SocketPathKind;
 use gantry_http_server::ApiError;
 use gantry_model::container::{
@@ -10,7 +9,7 @@ use gantry_model::container::{
     Propagation, Resources, Seccomp, Security, SecurityOptions, Spec, UserNamespace, clean_path,
 };
 use gantry_rbac::record::Socket;
-use gantry_rbac::{Identity, Kind, Labels, Operation, Verb};
+use gantry_rbac::{Identity, Kind, Operation, Verb};
 
 /// Log driver options that reference neither a network address nor a file.
 const LOG_OPTIONS: [&str; 10] = [
@@ -26,25 +25,14 @@ const LOG_OPTIONS: [&str; 10] = [
     "env-regex",
 ];
 
-/// Checks host access permissions for one container or service.
-#[derive(Clone, Copy)]
-pub struct HostAdmission<'a> {
-    /// This node's authorizer.
-    pub authorizer: &'a Authorizer,
-    /// The client that made the request.
-    pub principal: &'a Principal,
-    /// The labels of the container or service.
-    pub labels: &'a Labels,
-}
-
-impl HostAdmission<'_> {
-    /// Requires the `use` permission on one host feature.
+impl Admission<'_> {
+    /// Requires the use of one host feature, for the principal and for the team.
     ///
     /// # Errors
     ///
-    /// Returns 403 if the principal lacks that permission.
+    /// Returns 403 if one of them may not use it, unless [`Self::collecting`] reports that later.
     pub fn part(&self, kind: Kind, name: &str) -> Result<(), ApiError> {
-        self.principal.require(&Operation::new(Verb::Use, kind, name, self.labels))
+        self.require(&Operation::new(Verb::Use, kind, name, self.labels))
     }
 
     /// Requires permission for every setting that weakens a container's isolation, except mounts.
@@ -132,9 +120,12 @@ impl HostAdmission<'_> {
     ///
     /// # Errors
     ///
-    /// Returns 403 if an option is not known to be safe and the principal lacks host network access for
-    /// `log-driver`.
+    /// Returns 403 if the driver is a plugin that may not be used, or if an option is not known to be safe and
+    /// host network access for `log-driver` is missing.
     pub fn log(&self, log: &Log) -> Result<(), ApiError> {
+        if !log.driver.is_empty() && !gantry_engine::log_drivers().contains(&log.driver.as_str()) {
+            self.part(Kind::Plugin, &log.driver)?;
+        }
         if log.options.keys().all(|key| LOG_OPTIONS.contains(&key.as_str())) {
             return Ok(());
         }
@@ -173,14 +164,21 @@ impl HostAdmission<'_> {
             let is_own = self.principal.identity == Identity::Socket(socket.name.clone())
                 || !self.principal.permissions.are_narrowed()
                     && self.principal.permissions.user.as_deref() == Some(&socket.user);
-            return if is_own { Ok(()) } else { self.part(Kind::Socket, &socket.name) };
+            let operation = Operation::new(Verb::Use, Kind::Socket, &socket.name, self.labels);
+            if !is_own {
+                self.defer(self.principal.require(&operation))?;
+            }
+            return if socket.team() == self.team() {
+                Ok(())
+            } else {
+                self.defer(self.check_team(&operation))
+            };
         }
         let path = clean(path);
-        let read = Operation::new(Verb::Read, Kind::HostMount, &path, self.labels);
-        if !is_writable && !self.principal.may(&Operation { verb: Verb::Use, ..read }) {
-            return self.principal.require(&read);
-        }
-        self.part(Kind::HostMount, &path).map_err(|mut refusal| {
+        let write = Operation::new(Verb::Use, Kind::HostMount, &path, self.labels);
+        let needed = if is_writable { write } else { Operation { verb: Verb::Read, ..write } };
+        let permitted = self.principal.require(if self.principal.may(&write) { &write } else { &needed });
+        self.defer(permitted.map_err(|mut refusal| {
             refusal.message += &match &self.principal.identity {
                 _ if !path.ends_with(".sock") => String::new(),
                 Identity::Socket(name) => format!(
@@ -194,7 +192,8 @@ impl HostAdmission<'_> {
                 }
             };
             refusal
-        })
+        }))?;
+        self.defer(self.check_team(&needed))
     }
 }
 

@@ -1,17 +1,15 @@
 //! HTTP ingress admission, which prevents a service from capturing another team's traffic or controlling how
 //! that traffic is authenticated.
 
-use super::host::HostAdmission;
-use crate::Principal;
+use super::Admission;
 use crate::resource::Resource;
 use gantry_http_server::ApiError;
-use gantry_model::http_ingress::{HttpIngressService, application};
+use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::service::{Service, ServiceSpec, UpdateState};
-use gantry_planner::application::ownership;
+use gantry_model::team::team_of;
 use gantry_planner::assignment::ingress_config;
 use gantry_planner::{State, find};
 use gantry_rbac::{Kind, Operation, Verb};
-use gantry_resources::application::is_part_of;
 use gantry_router::labels::{self, Links, NamedMiddlewares, Route, ServiceRoutes};
 use std::collections::BTreeSet;
 
@@ -63,97 +61,57 @@ fn has(options: &ServiceRoutes, host: &str) -> bool {
         || tcp_names(options).any(|own| own == host || is_below(&own))
 }
 
-/// Checks that the principal may use the hostnames and middleware names that are in `spec` but not in `old`.
+/// Checks the hostnames and middleware names that are in `spec` but not in `old`.
 ///
 /// # Errors
 ///
-/// Returns 403 if they overlap with a service that the principal may not update, or if the principal may not
-/// use a wildcard hostname or have the proxy call an external URL.
-pub fn admit(
-    host: HostAdmission<'_>,
+/// Returns 409 if they overlap with a service of a team that does not share them. Returns 403 if they overlap with a
+/// service that the principal may not update, or if it may not use a wildcard hostname or have the proxy call an
+/// external URL.
+pub(super) fn admit(
+    host: Admission<'_>,
     state: &State,
     spec: &ServiceSpec,
     old: Option<&ServiceSpec>,
 ) -> Result<(), ApiError> {
-    let on_overlap = |other: &Service, reason: &str| require_service(host.principal, other, reason);
-    admit_hosts(host.principal, state, spec, old, on_overlap)?;
-    admit_links(host, state, spec, old, on_overlap)
+    admit_hosts(host, state, spec, old)?;
+    admit_links(host, state, spec, old)
 }
 
-/// Checks the hostnames and middleware names that a rollback would restore.
-///
-/// If a name overlaps with another owner's service, the rollback is rejected. This applies even if the user
-/// who requested the rollback may update both services, because that user did not write the restored spec.
-///
-/// # Errors
-///
-/// Returns 409 on an overlap with another owner's service. Returns 403 if the principal may not use a
-/// wildcard hostname or may not have the proxy call an external URL.
-pub fn admit_rollback(
-    host: HostAdmission<'_>,
-    state: &State,
-    spec: &ServiceSpec,
-    old: Option<&ServiceSpec>,
-) -> Result<(), ApiError> {
-    let owner = ownership::selected(state, &spec.labels);
-    let on_overlap = |other: &Service, reason: &str| {
-        if ownership::owns(&owner, &other.spec.labels) {
-            return Ok(());
-        }
-        Err(ApiError::conflict(format!(
-            "cannot roll back: service {}, which belongs to another owner, {reason}. Run `gantry up` instead",
-            other.spec.name
-        )))
-    };
-    admit_hosts(host.principal, state, spec, old, on_overlap)?;
-    admit_links(host, state, spec, old, on_overlap)
-}
-
-/// Checks that a write connects no router to a Traefik service that has another owner.
-///
-/// This applies to administrators too. The router's owner chooses its middlewares, and may have added the
-/// route before the Traefik service existed.
-///
-/// # Errors
-///
-/// Returns 409 if `spec` creates such a route and `old` did not.
-pub fn check_backend_owners(
-    state: &State,
-    spec: &ServiceSpec,
-    old: Option<&ServiceSpec>,
-) -> Result<(), ApiError> {
-    let application = application(&spec.labels);
-    for (_, other) in others(state, spec).filter(|(_, other)| is_part_of(&other.labels, application)) {
-        let crossing = |own| &foreign_backends(state, own, other) | &foreign_backends(state, other, own);
-        if let Some(route) = (&crossing(spec) - &old.map(crossing).unwrap_or_default()).first() {
-            return Err(ApiError::conflict(format!(
-                "{route}, which has another owner. Remove the route, rename the Traefik service, or give \
-                 both services the same access labels"
-            )));
-        }
+/// Admits the use of a hostname, middleware or `forwardauth` server with this `name`, which `other` has too.
+fn admit_overlap(host: Admission<'_>, other: &Service, name: &str, reason: &str) -> Result<(), ApiError> {
+    let (principal, labels) = (host.principal, &other.spec.labels);
+    if team_of(labels) == host.team() {
+        return principal.require(&Resource::service(other).operation(Verb::Update)).map_err(
+            |mut refusal| {
+                refusal.message += &format!(". That service {reason}");
+                refusal
+            },
+        );
     }
-    Ok(())
-}
-
-/// Describes the routes from `router` to `backend`, unless the router's owner owns both.
-fn foreign_backends(state: &State, router: &ServiceSpec, backend: &ServiceSpec) -> BTreeSet<String> {
-    let (from, to) = (HttpIngressService::from_labels(router), HttpIngressService::from_labels(backend));
-    let (used, defined) = (Links::from_service(&from).external_backends, Links::from_service(&to).backends);
-    let is_foreign = || {
-        to.belongs_to(&from.application)
-            && !ownership::owns(&ownership::selected(state, &router.labels), &backend.labels)
+    // The team that shares a name can go on using it.
+    let may_use = |user, owner| {
+        principal.policy.team_may(team_of(user), &Operation::new(Verb::Use, Kind::Route, name, owner))
     };
-    let describe =
-        |name| format!("service {} cannot route to the Traefik service {name} of {}", from.name, to.name);
-    used.intersection(&defined).filter(|_| is_foreign()).map(describe).collect()
+    if may_use(host.labels, labels) || may_use(labels, host.labels) {
+        return Ok(());
+    }
+    let (team, owner) = (host.team(), team_of(labels));
+    Err(ApiError::conflict(match principal.may(&Resource::service(other).operation(Verb::Read)) {
+        true => format!(
+            "service {} of team {owner} {reason}. Choose another name, or share it: gantry team update {team} \
+             --allow-add use,kind=route,team={owner},name={name}",
+            other.spec.name
+        ),
+        false => format!("a service of another team {reason}. Choose another name"),
+    }))
 }
 
 fn admit_links(
-    host: HostAdmission<'_>,
+    host: Admission<'_>,
     state: &State,
     spec: &ServiceSpec,
     old: Option<&ServiceSpec>,
-    on_overlap: impl Fn(&Service, &str) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
     let (now, before) = (
         Links::from_service(&HttpIngressService::from_labels(spec)),
@@ -174,45 +132,31 @@ fn admit_links(
     let (own, previous) =
         (with_network_ids(state, spec), old.map(|old| with_network_ids(state, old)).unwrap_or_default());
     let (defined, asked) = (&now.defined - &before.defined, &now.asked - &before.asked);
-    if old.is_some()
-        && now == before
-        && own.aliases == previous.aliases
-        && own.application == previous.application
-    {
+    let used = &(&now.used - &before.used) - &now.defined;
+    if old.is_some() && now == before && own.aliases == previous.aliases {
         return Ok(());
     }
     for (other, labelled) in others(state, spec) {
         let peer = with_network_ids(state, labelled);
         let theirs = Links::from_service(&peer);
-        // An application may contain the services of several teams.
-        let is_new_backend = |name: &String, known: &BTreeSet<String>| {
-            peer.belongs_to(&own.application)
-                && (own.application != previous.application || !known.contains(name))
+        let is_foreign = team_of(&other.spec.labels) != host.team();
+        let defines =
+            defined.iter().filter(|name| theirs.defined.contains(*name) || theirs.used.contains(*name));
+        for name in defines.chain(used.intersection(&theirs.defined).filter(|_| is_foreign)) {
+            admit_overlap(host, other, name, &format!("has the middleware {name}"))?;
+        }
+        let (server, reason) = if asked.contains(&other.spec.name) {
+            (&other.spec.name, "would receive forwardauth requests".to_owned())
+        } else if old.is_none() && theirs.asked.contains(&spec.name) {
+            (&spec.name, format!("would send forwardauth requests to {}", spec.name))
+        } else if asks_alias(&own, &now, &peer) && !asks_alias(&previous, &before, &peer) {
+            (&other.spec.name, "would receive forwardauth requests through its network alias".to_owned())
+        } else if asks_alias(&peer, &theirs, &own) && !asks_alias(&peer, &theirs, &previous) {
+            (&spec.name, format!("would send forwardauth requests to a network alias of {}", spec.name))
+        } else {
+            continue;
         };
-        let mut used = now.external_backends.intersection(&theirs.backends);
-        if let Some(name) = used.find(|name| is_new_backend(name, &before.external_backends)) {
-            on_overlap(other, &format!("defines the Traefik service {name}"))?;
-        }
-        let mut provided = now.backends.intersection(&theirs.external_backends);
-        if let Some(name) = provided.find(|name| is_new_backend(name, &before.backends)) {
-            on_overlap(other, &format!("routes to the Traefik service {name}"))?;
-        }
-        let reason =
-            match defined.iter().find(|name| theirs.defined.contains(*name) || theirs.used.contains(*name)) {
-                Some(name) => format!("has the middleware {name}"),
-                None if asked.contains(&other.spec.name) => "would receive forwardauth requests".to_owned(),
-                None if old.is_none() && theirs.asked.contains(&spec.name) => {
-                    format!("would send forwardauth requests to {}", spec.name)
-                }
-                None if asks_alias(&own, &now, &peer) && !asks_alias(&previous, &before, &peer) => {
-                    "would receive forwardauth requests through its network alias".to_owned()
-                }
-                None if asks_alias(&peer, &theirs, &own) && !asks_alias(&peer, &theirs, &previous) => {
-                    format!("would send forwardauth requests to a network alias of {}", spec.name)
-                }
-                None => continue,
-            };
-        on_overlap(other, &reason)?;
+        admit_overlap(host, other, server, &reason)?;
     }
     Ok(())
 }
@@ -248,23 +192,15 @@ fn others<'s>(
     })
 }
 
-fn require_service(principal: &Principal, other: &Service, reason: &str) -> Result<(), ApiError> {
-    principal.require(&Resource::service(other).operation(Verb::Update)).map_err(|mut refusal| {
-        refusal.message += &format!(". That service {reason}");
-        refusal
-    })
-}
-
 fn admit_hosts(
-    principal: &Principal,
+    admission: Admission<'_>,
     state: &State,
     spec: &ServiceSpec,
     old: Option<&ServiceSpec>,
-    on_overlap: impl Fn(&Service, &str) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
-    let new = &hosts_of(spec) - &old.map(hosts_of).unwrap_or_default();
+    let (principal, new) = (admission.principal, &hosts_of(spec) - &old.map(hosts_of).unwrap_or_default());
     if new.iter().any(|host| host.contains('*')) {
-        // A wildcard can capture any team's traffic, so the permission must not be limited to a label.
+        // A wildcard can capture any team's traffic, so the permission must cover all teams.
         let operation = Operation::on_all(Verb::Update, Kind::Service);
         let refusal = |_| {
             principal.lacks(
@@ -277,8 +213,8 @@ fn admit_hosts(
     }
     for (other, labelled) in others(state, spec).take_while(|_| !new.is_empty()) {
         let theirs = ingress_options(labelled);
-        if let Some(host) = new.iter().find(|host| has(&theirs, host)) {
-            on_overlap(other, &format!("has the hostname {host}"))?;
+        for host in new.iter().filter(|host| has(&theirs, host)) {
+            admit_overlap(admission, other, host, &format!("has the hostname {host}"))?;
         }
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! Image admission. All teams on a node share one image namespace, so a team must not be able to take over
 //! another team's tag.
 
+use super::Admission;
 use crate::Authorizer;
 use crate::Principal;
 use gantry_http_server::ApiError;
@@ -69,6 +70,24 @@ pub fn require(
     }
 }
 
+/// Returns the name by which grants select an image.
+pub fn familiar(reference: &str) -> String {
+    Reference::parse(reference)
+        .map_or_else(|_| reference.to_owned(), |name| name.with_default_tag().familiar())
+}
+
+/// Admits an image for a container, and returns its reference as [`require`] does.
+pub(super) fn run(host: Admission<'_>, reference: &str) -> Result<String, ApiError> {
+    let name = require(host.authorizer, host.principal, Verb::Use, reference)?;
+    check_team(host, &name).map(|()| name)
+}
+
+/// Checks that the team may use an image, if this node has it.
+pub(super) fn check_team(host: Admission<'_>, reference: &str) -> Result<(), ApiError> {
+    let (name, labels) = (familiar(reference), labels(host.authorizer, reference).unwrap_or_default());
+    host.defer(host.check_team(&Operation::new(Verb::Use, Kind::Image, &name, &labels)))
+}
+
 /// Like [`require`], but for a service, whose nodes decide on private images by the service's credentials.
 pub(super) fn require_grant(
     authorizer: &Authorizer,
@@ -79,8 +98,7 @@ pub(super) fn require_grant(
     if principal.is_unlimited() {
         return Ok(reference.to_owned());
     }
-    let name = Reference::parse(reference)
-        .map_or_else(|_| reference.to_owned(), |name| name.with_default_tag().familiar());
+    let name = familiar(reference);
     let Ok(image) = authorizer.node.images.get(reference) else {
         // The handler reports the missing image.
         principal.require_some(verb, Kind::Image)?;
@@ -105,7 +123,7 @@ pub(super) fn require_grant(
     Ok(id)
 }
 
-/// Admits an image that the principal creates, and adds its ownership labels.
+/// Admits an image that the principal creates, and stores its team in `labels`.
 ///
 /// # Errors
 ///

@@ -1,11 +1,12 @@
 //! Network admission.
 
-use super::host::HostAdmission;
+use super::Admission;
 use crate::Authorizer;
 use crate::Principal;
 use crate::resource::Resource;
 use gantry_http_server::ApiError;
 use gantry_model::network::NetworkSpec;
+use gantry_model::team::TEAM_LABEL;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 
@@ -29,7 +30,7 @@ pub fn is_seen(principal: &Principal, spec: &NetworkSpec) -> bool {
     is_predefined(&spec.name) || principal.sees(Kind::Network, &spec.name, &spec.labels)
 }
 
-/// Admits a new network and adds its ownership labels.
+/// Admits a new network and stores its team.
 ///
 /// # Errors
 ///
@@ -41,7 +42,7 @@ pub fn create(
     spec: &mut NetworkSpec,
 ) -> Result<(), ApiError> {
     principal.own(Kind::Network, &spec.name, &mut spec.labels, None)?;
-    let host = HostAdmission { authorizer, principal, labels: &spec.labels };
+    let host = Admission::new(authorizer, principal, &spec.labels);
     let reaching = [
         (
             "driver",
@@ -66,13 +67,14 @@ pub fn create(
 /// # Errors
 ///
 /// Fails if the network cannot be resolved or the principal may not use it.
-pub async fn join(host: HostAdmission<'_>, reference: &str) -> Result<String, ApiError> {
+pub async fn join(host: Admission<'_>, reference: &str) -> Result<String, ApiError> {
     let name = if reference == "default" { "bridge" } else { reference };
+    let team = [(TEAM_LABEL.to_owned(), host.team().to_owned())].into();
     let network = match crate::lookup::network(host.authorizer, name, None).await {
-        // A worker learns about a cluster network only when a container joins it.
+        // A worker learns about a cluster network only when a container joins it, and checks its team then.
         Err(error)
             if error.status == StatusCode::NOT_FOUND
-                && host.principal.may(&Operation::on_all(Verb::Use, Kind::Network)) =>
+                && host.principal.may(&Operation::new(Verb::Use, Kind::Network, "", &team)) =>
         {
             return Ok(reference.to_owned());
         }
@@ -81,7 +83,7 @@ pub async fn join(host: HostAdmission<'_>, reference: &str) -> Result<String, Ap
     match network.spec.name.as_str() {
         "host" => host.part(Kind::HostNetwork, "host")?,
         "bridge" | "none" => {}
-        _ => host.principal.require(&Resource::network(&network).operation(Verb::Use))?,
+        _ => host.require(&Resource::network(&network).operation(Verb::Use))?,
     }
     Ok(if reference.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         network.id.to_string()

@@ -1,24 +1,24 @@
 //! Admission control for services and jobs. All permissions are checked when the spec is submitted, because
 //! the tasks start later on other nodes, where the client's identity is not available.
 
-use super::host::HostAdmission;
-use super::{application, container, http_ingress, image, volume};
+use super::{Admission, Refusals, application, container, http_ingress, image, volume};
 use crate::Authorizer;
 use crate::Principal;
 use crate::resource::{Resource, kind_of_service};
-use gantry_engine::{LABEL_SAME, LABEL_SAME_IMAGE};
 use gantry_http_server::ApiError;
-use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
+use gantry_model::container::{MountSource, Spec};
 use gantry_model::http_ingress::all_labels;
 use gantry_model::service::{
     ContainerSpec, GenericResource, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec,
 };
-use gantry_model::team::{SCHEDULER_LABEL, named_owner};
+use gantry_model::team::{CONFINED_LABEL, SCHEDULER_LABEL, TEAM_LABEL, team_of};
 use gantry_planner::settings::ServiceSettings;
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find};
-use gantry_rbac::{Kind, Labels, Operation, Verb};
+use gantry_rbac::{Kind, Operation, Verb};
 use gantry_resources::application::{LABEL_STACK, is_part_of};
+use gantry_resources::backup_config::repository_path;
+use gantry_resources::backup_history::BackupHistory;
 
 fn refused(error: ValidationError) -> ApiError {
     gantry_cluster::Error::from(error).into()
@@ -36,11 +36,10 @@ pub async fn write(
     spec: &mut ServiceSpec,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
-    let checks = own(principal, spec, old)?;
-    if checks == RemainingChecks::Nothing {
+    if own(principal, spec, old)? == Verb::Operate || principal.is_alone() {
         return Ok(());
     }
-    checks.run(authorizer, principal, &*authorizer.node.cluster.state().await?, spec, old)
+    contents(authorizer, principal, &*authorizer.node.cluster.state().await?, spec, old)
 }
 
 /// Like [`write()`], but checks against `state` instead of the current cluster state.
@@ -55,42 +54,14 @@ pub fn write_in(
     spec: &mut ServiceSpec,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
-    own(principal, spec, old)?.run(authorizer, principal, state, spec, old)
-}
-
-/// The admission checks that remain after the service itself is authorized.
-#[derive(PartialEq, Eq)]
-enum RemainingChecks {
-    Nothing,
-    /// Only those that also apply to administrators.
-    Routes,
-    All,
-}
-
-impl RemainingChecks {
-    fn run(
-        self,
-        authorizer: &Authorizer,
-        principal: &Principal,
-        state: &State,
-        spec: &mut ServiceSpec,
-        old: Option<&Service>,
-    ) -> Result<(), ApiError> {
-        match self {
-            Self::Nothing => return Ok(()),
-            Self::Routes => {}
-            Self::All => contents(authorizer, principal, state, spec, old)?,
-        }
-        http_ingress::check_backend_owners(state, spec, old.map(|old| &old.spec))
+    if own(principal, spec, old)? == Verb::Operate || principal.is_alone() {
+        return Ok(());
     }
+    contents(authorizer, principal, state, spec, old)
 }
 
-/// Requires permission to create, update or operate the service itself.
-fn own(
-    principal: &Principal,
-    spec: &mut ServiceSpec,
-    old: Option<&Service>,
-) -> Result<RemainingChecks, ApiError> {
+/// Requires permission to create, update or operate the service itself, and returns which one that is.
+fn own(principal: &Principal, spec: &mut ServiceSpec, old: Option<&Service>) -> Result<Verb, ApiError> {
     let old = old.map(|old| (Resource::service(old), &old.spec));
     if let Some((resource, before)) = &old {
         let verb = if is_only_operated(before, spec) { Verb::Operate } else { Verb::Update };
@@ -99,17 +70,27 @@ fn own(
             principal.require(&resource.operation(verb))?;
         }
         if verb == Verb::Operate {
-            return Ok(RemainingChecks::Nothing);
+            return Ok(verb);
         }
     }
-    let before = old.as_ref().map(|(resource, _)| &resource.labels);
-    principal.own(kind_of_service(spec), &spec.name, &mut spec.labels, before)?;
-    propagate_labels(principal, spec, before);
-    Ok(match principal.is_unlimited() {
-        true if gantry_model::http_ingress::labels(spec).is_empty() => RemainingChecks::Nothing,
-        true => RemainingChecks::Routes,
-        false => RemainingChecks::All,
-    })
+    principal.own(
+        kind_of_service(spec),
+        &spec.name,
+        &mut spec.labels,
+        old.as_ref().map(|(it, _)| &it.labels),
+    )?;
+    let Some(container) = &mut spec.task_template.container_spec else { return Ok(Verb::Update) };
+    if container.labels.get(TEAM_LABEL).is_some_and(|team| team != team_of(&spec.labels)) {
+        return Err(ApiError::bad_request(format!(
+            "a service's containers belong to its team. Set {TEAM_LABEL} on the service, or x-gantry.team in a Compose file"
+        )));
+    }
+    // A grant that selects a service by a label covers its containers too. Nodes add the other two labels.
+    let keys =
+        if principal.is_unlimited() { Default::default() } else { principal.permissions.deciding_keys() };
+    let selected = keys.into_iter().filter(|key| ![TEAM_LABEL, LABEL_STACK].contains(key));
+    container.labels.extend(selected.filter_map(|key| Some((key.to_owned(), spec.labels.get(key)?.clone()))));
+    Ok(Verb::Update)
 }
 
 /// Requires permission for everything that the spec references.
@@ -121,47 +102,57 @@ fn contents(
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
     let old = old.map(|old| &old.spec);
-    // Otherwise one team could block another's deployments by adding a service to its application.
     if let Some(name) =
         spec.labels.get(LABEL_STACK).filter(|name| old.is_none_or(|old| !is_part_of(&old.labels, name)))
     {
+        application::check_team(principal, state, name, team_of(&spec.labels))?;
         application::require_to_join(principal, state, name).map_err(|mut refusal| {
             refusal.message +=
                 &format!(". You need this permission because the label {LABEL_STACK} would add this service to the application {name}");
             refusal
         })?;
     }
-    let host = HostAdmission { authorizer, principal, labels: &spec.labels };
-    http_ingress::admit(host, state, spec, old)?;
-    admit_directives(host, state, spec, old)?;
-    admit_backups(principal, spec, old)?;
-    template(authorizer, principal, state, spec)
+    if let Some(other) =
+        state.service_named(&spec.name).filter(|it| team_of(&it.spec.labels) != team_of(&spec.labels))
+    {
+        return Err(principal.name_in_use("service", &spec.name, &other.spec.labels));
+    }
+    let (labels, refusals) = (spec.labels.clone(), Refusals::default());
+    let host = Admission::new(authorizer, principal, &labels).collecting(&refusals);
+    let checked = http_ingress::admit(host, state, spec, old)
+        .and_then(|()| admit_directives(host, state, spec, old))
+        .and_then(|()| admit_backups(host, state, spec, old))
+        .and_then(|()| admit_template(host, state, spec));
+    refusals.finish(checked)
 }
 
-/// Checks that the principal may use the service's backup repository. The repository is found by name and
-/// outlives its service, so a grant that selects by label does not show that the backups are the principal's.
+/// Checks that the service may use its backup repository, which is found by name and outlives its service.
 fn admit_backups(
-    principal: &Principal,
+    host: Admission<'_>,
+    state: &State,
     spec: &ServiceSpec,
     old: Option<&ServiceSpec>,
 ) -> Result<(), ApiError> {
-    let repository = |spec: &ServiceSpec| {
-        spec.enables(gantry_model::backup::LABEL)
-            .then(|| (spec.name.clone(), spec.labels.get(LABEL_STACK).cloned()))
-    };
-    if repository(spec).is_none() || repository(spec) == old.and_then(repository) {
-        return Ok(());
+    let repository =
+        |spec: &ServiceSpec| spec.enables(gantry_model::backup::LABEL).then(|| repository_path(spec));
+    let path = repository(spec).filter(|path| old.and_then(repository).as_ref() != Some(path));
+    match path.and_then(|path| state.resources().get::<BackupHistory>(&path)) {
+        Some(history) if team_of(&history.metadata.labels) != host.team() => {
+            Err(ApiError::conflict(format!(
+                "cannot back up service {}: an earlier service with this name has backups, which belong to {}. Choose \
+             another name",
+                spec.name,
+                host.principal.describe_team(&history.metadata.labels)
+            )))
+        }
+        _ => Ok(()),
     }
-    principal.require(&Operation::named(Verb::Update, Kind::Service, &spec.name)).map_err(|mut refusal| {
-        refusal.message += ". To enable backups, you need a grant that selects the service by name";
-        refusal
-    })
 }
 
-/// Checks permissions for the service and container labels that the managers act on, such as the scheduler,
-/// owner and job labels.
+/// Checks permissions for the service and container labels that the managers act on, such as the scheduler and
+/// job labels.
 fn admit_directives(
-    host: HostAdmission<'_>,
+    host: Admission<'_>,
     state: &State,
     spec: &ServiceSpec,
     old: Option<&ServiceSpec>,
@@ -170,23 +161,19 @@ fn admit_directives(
     if all_labels(spec).any(|(key, _)| key == SCHEDULER_LABEL) {
         principal.require_all()?;
     }
-    let owner = named_owner(spec).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    if !owner.is_empty() && old.is_none_or(|old| old.task_template.owner != owner) {
-        principal.require_owner(
-            &Operation::named(
-                if old.is_some() { Verb::Update } else { Verb::Create },
-                kind_of_service(spec),
-                &spec.name,
-            ),
-            &owner,
-        )?;
-    }
     let settings = settings(spec)?;
     for followed in settings.valid_job().iter().flat_map(|job| &job.after) {
-        let unknown = || principal.require(&Operation::on_all(Verb::Read, Kind::Job));
-        state.service_named(&followed.job).map_or_else(unknown, |other| {
-            principal.require(&Resource::service(other).operation(Verb::Read))
-        })?;
+        match state.service_named(&followed.job) {
+            Some(other) if team_of(&other.spec.labels) != host.team() => {
+                return Err(ApiError::conflict(format!(
+                    "job {} belongs to {}, and a job can only follow those of its own team",
+                    followed.job,
+                    principal.describe_team(&other.spec.labels)
+                )));
+            }
+            Some(other) => host.require(&Resource::service(other).operation(Verb::Read))?,
+            None => host.require(&Operation::new(Verb::Read, Kind::Job, &followed.job, host.labels))?,
+        }
     }
     // The leader requests these URLs from its host network.
     let is_known = |address| old.is_some_and(|old| addresses(&ServiceSettings::parse(old)).contains(address));
@@ -215,8 +202,7 @@ fn addresses(settings: &ServiceSettings) -> Vec<String> {
 ///
 /// # Errors
 ///
-/// Fails if the principal may not update the service, the previous spec does not pass admission, or its
-/// volumes lack the principal's ownership labels.
+/// Fails if the principal may not update the service, or the previous spec does not pass admission.
 pub async fn roll_back(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -226,10 +212,6 @@ pub async fn roll_back(
     principal.audit_event.is_about(Verb::Update.as_str(), resource.kind.as_str(), &resource.name);
     principal.require(&resource.operation(Verb::Update))?;
     let Some(previous) = service.previous_spec.as_deref() else { return Ok(()) };
-    if principal.is_unlimited() {
-        let state = authorizer.node.cluster.state().await?;
-        return http_ingress::check_backend_owners(&state, previous, Some(&service.spec));
-    }
     principal.require(&Operation::new(
         Verb::Update,
         kind_of_service(previous),
@@ -237,20 +219,7 @@ pub async fn roll_back(
         &previous.labels,
     ))?;
     // The previous spec may have been admitted with more permissions than this principal has.
-    let mut admitted = previous.clone();
-    write(authorizer, principal, &mut admitted, Some(service)).await?;
-    let mounts = |spec: &ServiceSpec| {
-        spec.task_template.container_spec.as_ref().map(|container| container.mounts.clone())
-    };
-    if mounts(&admitted) == mounts(previous) {
-        return Ok(());
-    }
-    Err(ApiError::denied(format!(
-        "cannot roll back: the previous spec of {} has volumes without the labels that {} is required to \
-         set. Update the service instead of rolling it back",
-        resource.name,
-        principal.name()
-    )))
+    write(authorizer, principal, &mut previous.clone(), Some(service)).await
 }
 
 /// Returns whether an update only scales, stops, starts or force-restarts a service.
@@ -265,24 +234,6 @@ pub fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     *old == new
 }
 
-/// Copies a service label to the container spec if an RBAC grant uses that label in its selector. The copy is
-/// needed because access to a task's container depends on the container's labels, not on the service's
-/// labels.
-fn propagate_labels(principal: &Principal, spec: &mut ServiceSpec, before: Option<&Labels>) {
-    let Some(container) = &mut spec.task_template.container_spec else { return };
-    let own = principal.permissions.deciding_keys();
-    for key in principal.policy.deciding_keys() {
-        let (old, new) = (before.and_then(|before| before.get(key)), spec.labels.get(key));
-        let has_followed = old != new && container.labels.get(key).is_none_or(|value| Some(value) == old);
-        match new {
-            _ if !has_followed && (principal.is_unlimited() || !own.contains(key.as_str())) => {}
-            Some(value) => drop(container.labels.insert(key.clone(), value.clone())),
-            None if has_followed => drop(container.labels.remove(key)),
-            None => {}
-        }
-    }
-}
-
 /// Admits a service's task template: its host access, networks, images, volumes, secrets and configs.
 ///
 /// # Errors
@@ -295,31 +246,48 @@ pub fn template(
     state: &State,
     spec: &mut ServiceSpec,
 ) -> Result<(), ApiError> {
-    parts_of_host(authorizer, principal, spec)?;
+    let (labels, refusals) = (spec.labels.clone(), Refusals::default());
+    let checked =
+        admit_template(Admission::new(authorizer, principal, &labels).collecting(&refusals), state, spec);
+    refusals.finish(checked)
+}
+
+fn admit_template(host: Admission<'_>, state: &State, spec: &mut ServiceSpec) -> Result<(), ApiError> {
+    let Admission { authorizer, principal, .. } = host;
+    parts_of_host(host, spec)?;
     let settings = settings(spec)?;
-    let job_images: Vec<&String> = settings.valid_plans().into_iter().flat_map(|it| it.images()).collect();
-    let host = HostAdmission { authorizer, principal, labels: &spec.labels };
+    let job_images = settings.valid_plans().into_iter().flat_map(|it| it.images());
     for network in spec.task_template.networks.iter_mut().chain(spec.networks.iter_mut().flatten()) {
         join(host, state, network)?;
     }
     let Some(container) = &mut spec.task_template.container_spec else { return Ok(()) };
-    container.labels.retain(|key, _| !key.starts_with(LABEL_SAME));
-    container::check_labels(&container.labels)?;
-    add_label_guards(principal, container, &job_images)?;
-    let images = container.init_images().chain(job_images).chain([&container.image, &container.image_id]);
-    for name in images.filter(|name| !name.is_empty()) {
-        image::require_grant(authorizer, principal, Verb::Use, name)?;
-    }
+    container::check_labels(principal, &container.labels)?;
+    let use_image = |name: &str| {
+        host.defer(
+            image::require_grant(authorizer, principal, Verb::Use, name)
+                .and_then(|_| image::check_team(host, name)),
+        )
+    };
+    // The name is only shown if the spec has an ID.
+    let own = if container.image_id.is_empty() { &container.image } else { &container.image_id };
+    host.defer(image::require_grant(authorizer, principal, Verb::Use, &container.image).map(drop))?;
+    container
+        .init_images()
+        .chain(job_images)
+        .chain([own])
+        .filter(|it| !it.is_empty())
+        .try_for_each(|it| use_image(it))?;
     for mount in &mut container.mounts {
         if mount.is_cluster() {
-            volume::mount_from_cluster(principal, state, mount)?;
+            volume::mount_from_cluster(host, state, mount)?;
             continue;
         }
         match gantry_executor::outline_of_mount(mount)?.source {
             MountSource::Volume { driver, options, mut labels, .. } => {
                 volume::driver(host, &driver, &options)?;
-                volume::mount(authorizer, principal, &mount.source, &mut labels)?;
-                if !labels.is_empty() {
+                let before = labels.clone();
+                volume::mount(host, &mount.source, &mut labels)?;
+                if labels != before {
                     mount.volume_options.get_or_insert_default().labels = labels;
                 }
             }
@@ -327,67 +295,78 @@ pub fn template(
             MountSource::Image { name, .. } if name.contains("{{") => {
                 principal.require(&Operation::on_all(Verb::Use, Kind::Image))?
             }
-            MountSource::Image { name, .. } => {
-                drop(image::require_grant(authorizer, principal, Verb::Use, &name)?)
-            }
+            MountSource::Image { name, .. } => use_image(&name)?,
             MountSource::Bind { .. } | MountSource::Tmpfs { .. } => {}
         }
     }
-    data(principal, state, container)?;
-    for name in container.host.iter().flat_map(|options| options.companions()) {
-        // A user who may update the other service could already run the same code in it.
-        let other = state
-            .service_named(name)
-            .ok_or_else(|| ApiError::not_found(format!("service {name} not found")))?;
-        principal.require(&Resource::service(other).operation(Verb::Update))?;
-        parts_of_host(authorizer, principal, &other.spec)?;
-    }
-    Ok(())
-}
-
-/// Adds labels that make the task's node reject other teams' images and containers. The check runs on the
-/// node because only the node can resolve image and container names.
-fn add_label_guards(
-    principal: &Principal,
-    container: &mut ContainerSpec,
-    job_images: &[&String],
-) -> Result<(), ApiError> {
-    let keys: Vec<&str> = principal
-        .permissions
-        .deciding_keys()
-        .into_iter()
-        .filter(|key| container.labels.contains_key(*key))
-        .collect();
-    // No grant selects this value, so only a grant without label selectors matches.
-    let foreign: Labels = keys.iter().map(|key| ((*key).to_owned(), "\0".to_owned())).collect();
-    let mounted = container.mounts.iter().filter(|mount| mount.r#type == "image").map(|mount| &mount.source);
-    let is_free = |name: &String| principal.may(&Operation::new(Verb::Use, Kind::Image, name, &foreign));
-    let has_any_image = mounted
-        .chain(container.init_images())
-        .chain(job_images.iter().copied())
-        .chain([&container.image, &container.image_id])
-        .filter(|name| !name.is_empty())
-        .all(is_free);
+    data(host, state, container)?;
     // A link exposes the linked container's environment.
     for link in container.host.iter().flat_map(|options| &options.links) {
         let name = link.split(':').next().and_then(|name| name.rsplit('/').next()).unwrap_or_default();
-        principal.require(&Operation::new(Verb::Read, Kind::Container, name, &container.labels))?;
+        host.require(&Operation::new(Verb::Read, Kind::Container, name, host.labels))?;
     }
-    container.labels.insert(LABEL_SAME.to_owned(), keys.join(","));
-    container.labels.extend((!has_any_image).then(|| (LABEL_SAME_IMAGE.to_owned(), keys.join(","))));
+    if !container.container_name.is_empty() {
+        admit_container_name(host, &container.container_name)?;
+    }
+    admit_companions(host, state, container)
+}
+
+/// A grant that selects by name must cover the name that a service gives its container.
+fn admit_container_name(host: Admission<'_>, name: &str) -> Result<(), ApiError> {
+    let may = |kind| host.principal.may(&Operation::new(Verb::Create, kind, name, host.labels));
+    let may_update = host.principal.may(&Operation::new(Verb::Update, Kind::Service, "", host.labels));
+    match may(Kind::Service) || may(Kind::Job) || may_update {
+        true => Ok(()),
+        false => host.require(&Operation::new(Verb::Create, Kind::Container, name, host.labels)),
+    }
+}
+
+/// Admits the services whose namespaces or volumes a container shares.
+fn admit_companions(
+    host: Admission<'_>,
+    state: &State,
+    container: &mut ContainerSpec,
+) -> Result<(), ApiError> {
+    let mut have_host_access = Vec::new();
+    for name in container.host.iter().flat_map(|options| options.companions()) {
+        let other = match state.service_named(name) {
+            Some(other) => other,
+            None if host.principal.is_unlimited() => continue,
+            None => return Err(ApiError::not_found(format!("service {name} not found"))),
+        };
+        // A user who may update the other service could already run the same code in it.
+        host.principal.require(&Resource::service(other).operation(Verb::Update))?;
+        if team_of(&other.spec.labels) != host.team() {
+            return Err(host.principal.name_in_use("service", name, &other.spec.labels));
+        }
+        parts_of_host(host, &other.spec)?;
+        let mounts = other.spec.task_template.mounts();
+        have_host_access.push(
+            outline(&other.spec)?.is_some_and(|it| it.has_host_access())
+                || mounts.iter().any(|it| it.is_cluster())
+                || other.spec.effective_networks().iter().any(|it| it.target == "host"),
+        );
+    }
+    container.labels.remove(CONFINED_LABEL);
+    if !host.principal.is_unlimited() && !have_host_access.is_empty() && !have_host_access.contains(&true) {
+        container.labels.insert(CONFINED_LABEL.to_owned(), "true".to_owned());
+    }
     Ok(())
 }
 
+/// Returns the spec that a service's containers would have.
+fn outline(service: &ServiceSpec) -> Result<Option<Spec>, ApiError> {
+    let template = &service.task_template;
+    let outline =
+        template.container_spec.as_ref().map(|container| gantry_executor::outline(template, container));
+    outline.transpose().map_err(|error| ApiError::bad_request(gantry_model::error::chain(&error)))
+}
+
 /// Requires permission for the host access that a service's containers would have.
-fn parts_of_host(
-    authorizer: &Authorizer,
-    principal: &Principal,
-    service: &ServiceSpec,
-) -> Result<(), ApiError> {
-    let host = HostAdmission { authorizer, principal, labels: &service.labels };
-    let Some(container) = &service.task_template.container_spec else { return Ok(()) };
-    let spec = gantry_executor::outline(&service.task_template, container)
-        .map_err(|error| ApiError::bad_request(gantry_model::error::chain(&error)))?;
+fn parts_of_host(host: Admission<'_>, service: &ServiceSpec) -> Result<(), ApiError> {
+    let Some((container, spec)) = service.task_template.container_spec.as_ref().zip(outline(service)?) else {
+        return Ok(());
+    };
     host.confinement(&spec)?;
     if container.init_containers().iter().any(|init| init.privileged) {
         let mut privileged = spec.clone();
@@ -417,35 +396,21 @@ fn parts_of_host(
         host.part(Kind::HostNetwork, "host")?;
     }
     // A container name can only be resolved on the task's node, where it might be a privileged container.
-    if names_containers(&spec) { principal.require_all() } else { Ok(()) }
+    let names_containers = spec.joined_containers().any(|name| name != gantry_executor::COMPANION);
+    if names_containers { host.principal.require_all() } else { Ok(()) }
 }
 
-/// Returns whether the spec references a container directly rather than through a service.
-fn names_containers(spec: &Spec) -> bool {
-    let joined = [
-        if let NetworkMode::Container(other) = &spec.network { Some(other) } else { None },
-        if let PidMode::Container(other) = &spec.pid { Some(other) } else { None },
-        if let Some(IpcMode::Container(other)) = &spec.ipc { Some(other) } else { None },
-    ];
-    let mut named = joined.into_iter().flatten().chain(spec.volumes_from.iter().map(|from| &from.container));
-    named.any(|name| name != gantry_executor::COMPANION)
-}
-
-fn join(
-    host: HostAdmission<'_>,
-    state: &State,
-    config: &mut NetworkAttachmentConfig,
-) -> Result<(), ApiError> {
+fn join(host: Admission<'_>, state: &State, config: &mut NetworkAttachmentConfig) -> Result<(), ApiError> {
     match config.target.as_str() {
         "bridge" | "none" => Ok(()),
         "host" => host.part(Kind::HostNetwork, "host"),
-        // On another node, this name could match any team's network or the host network's ID.
+        // On another node, this name could match the ID of the host network.
         own if own.starts_with(NetworkAttachmentConfig::NODE_LOCAL_PREFIX) => {
             host.part(Kind::HostNetwork, "host")
         }
         reference => {
             let resource = Resource::network(&find::network(state, reference).map_err(refused)?.network);
-            host.principal.require(&resource.operation(Verb::Use))?;
+            host.require(&resource.operation(Verb::Use))?;
             config.target = resource.id;
             Ok(())
         }
@@ -454,15 +419,15 @@ fn join(
 
 /// Requires permission to use each secret and config that the container references. Stores each object's ID
 /// in the reference, so that the task gets exactly the object that was checked.
-fn data(principal: &Principal, state: &State, container: &mut ContainerSpec) -> Result<(), ApiError> {
+fn data(host: Admission<'_>, state: &State, container: &mut ContainerSpec) -> Result<(), ApiError> {
     for reference in &mut container.secrets {
         let secret = find::referenced_secret(state, reference).map_err(refused)?;
-        principal.require(&Resource::data(Kind::Secret, "", &secret.spec).operation(Verb::Use))?;
+        host.data(Kind::Secret, &secret.spec)?;
         reference.secret_id = secret.id.clone();
     }
     for reference in &mut container.configs {
         let config = find::referenced_config(state, reference).map_err(refused)?;
-        principal.require(&Resource::data(Kind::Config, "", &config.spec).operation(Verb::Use))?;
+        host.data(Kind::Config, &config.spec)?;
         reference.config_id = config.id.clone();
     }
     Ok(())

@@ -1,17 +1,16 @@
-//! Admission control for volumes. A volume is local to a node and is created on first use, so the engine on
-//! that node has to make the final ownership check. Admission passes the label keys to compare in
-//! [`LABEL_SAME`]. If the volume already exists, its values for those keys must match the request.
+//! Admission control for volumes. A volume is local to a node and is created on first use, so the engine on that node
+//! makes the final check of its team.
 
+use super::Admission;
 use super::container::check_labels;
-use super::host::HostAdmission;
 use crate::Authorizer;
 use crate::Principal;
-use crate::resource::Resource;
-use gantry_engine::{LABEL_SAME, VolumeRequest};
+use gantry_engine::VolumeRequest;
 use gantry_http_server::ApiError;
 use gantry_model::cluster_volume::{ClusterVolume, ClusterVolumeSpec, GROUP_PREFIX};
 use gantry_model::container::Mount;
-use gantry_model::task_volume::SIZE_LABEL;
+use gantry_model::task_volume::{FILESYSTEM_OPTION, SIZE_LABEL};
+use gantry_model::team::{TEAM_LABEL, team_of};
 use gantry_planner::{State, cluster_volume};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 
@@ -28,21 +27,17 @@ pub fn create(
 ) -> Result<(), ApiError> {
     let name = request.name.as_deref().unwrap_or_default();
     principal.own(Kind::Volume, name, &mut request.labels, None)?;
-    if principal.is_unlimited() {
+    if principal.is_alone() {
         return Ok(());
     }
-    check_labels(&request.labels)?;
-    check_no_reservation(&request.labels)?;
-    driver(
-        HostAdmission { authorizer, principal, labels: &request.labels },
-        &request.driver,
-        &request.options,
-    )?;
-    if let Ok(known) = authorizer.node.engine.volumes.get(name) {
-        principal.require(&Operation::new(Verb::Create, Kind::Volume, name, &known.labels))?;
+    check_labels(principal, &request.labels)?;
+    check_no_reservation(principal, &request.labels, &request.options)?;
+    driver(Admission::new(authorizer, principal, &request.labels), &request.driver, &request.options)?;
+    let Ok(known) = authorizer.node.engine.volumes.get(name) else { return Ok(()) };
+    if team_of(&known.labels) != team_of(&request.labels) {
+        return Err(principal.name_in_use("volume", name, &known.labels));
     }
-    add_label_guard(principal, Verb::Create, name, &mut request.labels);
-    Ok(())
+    principal.require(&Operation::new(Verb::Create, Kind::Volume, name, &known.labels))
 }
 
 /// Rejects a reservation of disk space outside a service, where neither a quota nor the node's capacity would
@@ -50,14 +45,21 @@ pub fn create(
 ///
 /// # Errors
 ///
-/// Returns 403 if `labels` reserve disk space.
-pub fn check_no_reservation(labels: &Labels) -> Result<(), ApiError> {
-    match labels.contains_key(SIZE_LABEL) {
-        true => Err(ApiError::denied(format!(
-            "only administrators may set the label {SIZE_LABEL} here. Set it in a service's mount instead"
-        ))),
-        false => Ok(()),
-    }
+/// Returns 403 if `labels` or `options` reserve disk space.
+pub fn check_no_reservation(
+    principal: &Principal,
+    labels: &Labels,
+    options: &Labels,
+) -> Result<(), ApiError> {
+    let setting = match labels.contains_key(SIZE_LABEL) {
+        _ if principal.is_unlimited() => return Ok(()),
+        true => format!("label {SIZE_LABEL}"),
+        false if options.contains_key(FILESYSTEM_OPTION) => format!("option {FILESYSTEM_OPTION}"),
+        false => return Ok(()),
+    };
+    Err(ApiError::denied(format!(
+        "only administrators may set the {setting} here. Set it in a service's mount instead"
+    )))
 }
 
 /// Admits the creation of a cluster volume.
@@ -74,96 +76,47 @@ pub fn create_in_cluster(
     spec: &ClusterVolumeSpec,
 ) -> Result<(), ApiError> {
     principal.own(Kind::Volume, request.name.as_deref().unwrap_or_default(), &mut request.labels, None)?;
-    if principal.is_unlimited() {
-        return Ok(());
-    }
-    check_labels(&request.labels)?;
-    HostAdmission { authorizer, principal, labels: &request.labels }.part(Kind::Plugin, &request.driver)?;
-    add_label_guard(
-        principal,
-        Verb::Create,
-        request.name.as_deref().unwrap_or_default(),
-        &mut request.labels,
-    );
+    check_labels(principal, &request.labels)?;
+    let host = Admission::new(authorizer, principal, &request.labels);
+    host.part(Kind::Plugin, &request.driver)?;
     if !spec.group.is_empty() {
-        // A volume in another team's group would receive that team's data.
-        principal.require(&Operation::on_all(Verb::Use, Kind::Volume))?;
+        // The volume would receive the data of any of the team's services that mounts the group.
+        host.claim(Kind::Volume, "", &mut Labels::new())?;
     }
-    for used in &spec.secrets {
+    for used in spec.secrets.iter().filter(|_| !principal.is_alone()) {
         let secret = cluster_volume::secret(state, &used.secret)
             .ok_or_else(|| ApiError::not_found(format!("secret {} not found", used.secret)))?;
-        principal.require(&Resource::data(Kind::Secret, "", &secret.spec).operation(Verb::Use))?;
+        host.data(Kind::Secret, &secret.spec)?;
     }
     Ok(())
 }
 
-/// Admits a mount of a cluster volume. Unless the source names an existing volume, the labels of the volume
-/// that it will stand for are unknown, so only a grant by name can allow it.
-///
-/// # Errors
-///
-/// Returns 403 if the principal may not use every volume that the source can stand for.
-pub fn mount_from_cluster(principal: &Principal, state: &State, mount: &mut Mount) -> Result<(), ApiError> {
-    let source = &mount.source.clone();
-    if let Some(options) = &mut mount.volume_options {
-        options.labels.clear();
+/// Admits a mount of a cluster volume. The scheduler chooses only among the volumes that the team may use.
+pub(super) fn mount_from_cluster(host: Admission<'_>, state: &State, mount: &Mount) -> Result<(), ApiError> {
+    let source = mount.source.as_str();
+    if let Some(volume) = state.resources().get::<ClusterVolume>(source) {
+        return host.require(&Operation::new(Verb::Use, Kind::Volume, source, &volume.metadata.labels));
     }
     // A template could complete the prefix of a group.
     let fixed = source.split("{{").next().unwrap_or_default();
-    if source.starts_with(GROUP_PREFIX) || fixed != source && GROUP_PREFIX.starts_with(fixed) {
-        return principal.require(&Operation::on_all(Verb::Use, Kind::Volume));
-    }
-    match state.resources().get::<ClusterVolume>(source) {
-        Some(volume) => {
-            principal.require(&Operation::new(Verb::Use, Kind::Volume, source, &volume.metadata.labels))?;
-            // The scheduler checks these labels, because another team may reuse the name later.
-            let (mut labels, keys) = (volume.metadata.labels.clone(), principal.permissions.deciding_keys());
-            labels.retain(|key, _| keys.contains(key.as_str()));
-            add_label_guard(principal, Verb::Use, source, &mut labels);
-            if !labels.is_empty() {
-                mount.volume_options.get_or_insert_default().labels = labels;
-            }
-            Ok(())
-        }
-        None => principal.require(&Operation::named(Verb::Use, Kind::Volume, source)),
-    }
+    let is_group = source.starts_with(GROUP_PREFIX) || fixed != source && GROUP_PREFIX.starts_with(fixed);
+    let labels = [(TEAM_LABEL.to_owned(), host.team().to_owned())].into();
+    host.require(&Operation::new(Verb::Use, Kind::Volume, if is_group { "" } else { source }, &labels))
 }
 
 /// Admits a volume mount. `labels` are applied if the volume has to be created.
-///
-/// # Errors
-///
-/// Returns 403 if the principal may not use the volume or a label is reserved.
-pub fn mount(
-    authorizer: &Authorizer,
-    principal: &Principal,
-    name: &str,
-    labels: &mut Labels,
-) -> Result<(), ApiError> {
-    labels.remove(LABEL_SAME);
-    check_labels(labels)?;
-    if let Ok(known) = authorizer.node.engine.volumes.get(name) {
-        principal.require(&Operation::new(Verb::Use, Kind::Volume, name, &known.labels))?;
-        let keys = principal.permissions.deciding_keys();
-        labels.retain(|key, _| !keys.contains(key.as_str()));
-        labels.extend(known.labels.into_iter().filter(|(key, _)| keys.contains(key.as_str())));
+pub(super) fn mount(host: Admission<'_>, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
+    check_labels(host.principal, labels)?;
+    if let Ok(known) = host.authorizer.node.engine.volumes.get(name) {
+        host.require(&Operation::new(Verb::Use, Kind::Volume, name, &known.labels))?;
+        if team_of(&known.labels) != host.team() {
+            return Ok(());
+        }
     }
-    match principal.claim(Verb::Use, Kind::Volume, name, labels) {
+    match host.claim(Kind::Volume, name, labels) {
         // An anonymous volume belongs to its container.
-        Err(_) if name.is_empty() => {}
-        claimed => claimed?,
-    }
-    add_label_guard(principal, Verb::Use, name, labels);
-    Ok(())
-}
-
-/// Adds a label that tells the engine to verify ownership if the volume already exists. The engine then
-/// rejects the volume unless it has the labels that the principal's grant requires.
-fn add_label_guard(principal: &Principal, verb: Verb, name: &str, labels: &mut Labels) {
-    let keys: Vec<&str> =
-        principal.permissions.deciding_keys().into_iter().filter(|key| labels.contains_key(*key)).collect();
-    if !name.is_empty() && !keys.is_empty() && !principal.may(&Operation::named(verb, Kind::Volume, name)) {
-        labels.insert(LABEL_SAME.to_owned(), keys.join(","));
+        Err(_) if name.is_empty() => Ok(()),
+        claimed => host.defer(claimed),
     }
 }
 
@@ -173,7 +126,7 @@ fn add_label_guard(principal: &Principal, verb: Verb, name: &str, labels: &mut L
 ///
 /// Returns 403 if the principal may not use the plugin, or may not mount the host path that the local
 /// driver's options refer to.
-pub fn driver(host: HostAdmission<'_>, driver: &str, options: &Labels) -> Result<(), ApiError> {
+pub fn driver(host: Admission<'_>, driver: &str, options: &Labels) -> Result<(), ApiError> {
     if !matches!(driver, "" | "local") {
         return host.part(Kind::Plugin, driver);
     }

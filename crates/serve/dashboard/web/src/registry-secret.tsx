@@ -37,10 +37,8 @@ export const remember = (application: string, name: string) => localStorage.setI
 /** Returns whether a secret is for a service's registry and team. Other credentials must not reach a team's service unasked. */
 function fits(secret: Json, { Spec: { Labels: labels, TaskTemplate: { ContainerSpec: container } } }: Json): boolean {
   const { [REGISTRY]: host, ...own } = secret.Spec.Labels;
-  // Access control adds a team's labels to both the service and its containers.
-  const team = Object.keys(labels).filter((key) => !key.startsWith("com.docker.") && container.Labels?.[key] === labels[key]);
   const registry = /^(localhost|[^/]*[.:][^/]*)\//.exec(container.Image)?.[1] ?? "docker.io";
-  return registryHost(host) === registryHost(registry) && [...team, ...Object.keys(own)].every((key) => own[key] === labels[key]);
+  return registryHost(host) === registryHost(registry) && ["gantry.team", ...Object.keys(own)].every((key) => own[key] === labels[key]);
 }
 
 /** Returns the secret to preselect for an application: the last one used, that of its Git repository, or the only one that fits. */

@@ -105,6 +105,8 @@ export const PATHS = {
   InspectSocket: "/gantry/sockets/{name}",
   GetStatus: "/gantry/status",
   InspectStore: "/gantry/store",
+  ListTeams: "/gantry/teams",
+  InspectTeam: "/gantry/teams/{name}",
   ListTokens: "/gantry/tokens",
   ListUsers: "/gantry/users",
   InspectUser: "/gantry/users/{name}",
@@ -217,6 +219,8 @@ export interface Operations {
   InspectSocket: { parameters: { name: string; }; response: SocketView };
   GetStatus: { parameters: {  }; response: StatusReport };
   InspectStore: { parameters: {  }; response: StoreInfo };
+  ListTeams: { parameters: {  }; response: Array<TeamView> };
+  InspectTeam: { parameters: { name: string; }; response: TeamView };
   ListTokens: { parameters: { user?: string; }; response: Array<TokenView> };
   ListUsers: { parameters: {  }; response: Array<UserView> };
   InspectUser: { parameters: { name: string; }; response: UserView };
@@ -426,7 +430,7 @@ export type OciBundle = { Config: Record<string, unknown>; Id: string; Warnings:
 export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes" | "Preload" | { Backup: BackupSource; } | { BackupSnapshot: string; } | "FindBackups" | { BackupFiles: string; } | { RestoreFiles: BackupRef; } | { Prune: ExpiredBackups; } | { Check: Array<unknown>; } | { Download: Array<unknown>; } | { Swap: string; } | { Revert: string; } | { Discard: string; } | { Load: OperationKindLoad; } | { Verify: Verification; } | { TakeSnapshot: OperationKindTakeSnapshot; } | { StageSnapshot: OperationKindStageSnapshot; };
 export type OperationKindLoad = { backup: BackupRef; command: string; restore: string; };
 export type OperationKindStageSnapshot = { application: string; id: string; "is_set_aside": boolean; restore: string; };
-export type OperationKindTakeSnapshot = { application: string; id: string; keep: Array<string>; };
+export type OperationKindTakeSnapshot = { application: string; expired: Array<string>; id: string; };
 export type OperationState = "running" | "succeeded" | "failed";
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
 export type OriginStateInput = "new" | "active" | "replaced" | "recovered";
@@ -555,6 +559,7 @@ export type TaskRuntime = "container" | "attachment";
 export type TaskRuntimeInput = "container" | "attachment";
 export type TaskSpec = { ContainerSpec?: ContainerSpec | null; ForceUpdate: number; GantryCalls?: number; GantryClass?: QosClass | null; GantryHandover?: Handover; GantryLifecycle?: Lifecycle; GantryOwner?: string; GantrySingleton?: boolean; GantryVolumeClasses?: Record<string, QosClass>; LogDriver?: LogDriver | null; NetworkAttachmentSpec?: NetworkAttachmentSpec | null; Networks?: Array<NetworkAttachmentConfig>; Placement: Placement; Resources: ResourceRequirements; RestartPolicy?: TaskRestartPolicy | null; Runtime?: TaskRuntime | ""; };
 export type TaskSpecInput = { ContainerSpec?: ContainerSpecInput | null; ForceUpdate?: number; GantryCalls?: number; GantryClass?: QosClassInput | null; GantryHandover?: HandoverInput; GantryLifecycle?: LifecycleInput; GantryOwner?: string; GantrySingleton?: boolean; GantryVolumeClasses?: Record<string, QosClassInput>; LogDriver?: LogDriverInput | null; NetworkAttachmentSpec?: NetworkAttachmentSpecInput | null; Networks?: Array<NetworkAttachmentConfigInput>; Placement?: PlacementInput; Resources?: ResourceRequirementsInput; RestartPolicy?: TaskRestartPolicyInput | null; Runtime?: TaskRuntimeInput | ""; };
+export type TeamView = { Allow: Array<Grant>; CreatedAt?: string | null; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type ThrottleDevice = { Path: string; Rate: number; };
 export type ThrottleDeviceInput = { Path?: string; Rate?: number; };
 export type TmpfsOptions = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };

@@ -167,8 +167,8 @@ fn take_lists(container: &mut ContainerSpec, all: &mut Settings) {
     if let Some(host) = &mut container.host {
         take_devices(&mut host.resources, all);
     }
-    // These labels are added during admission, not by the user.
-    container.labels.retain(|key, _| !key.starts_with("gantry.same"));
+    // This label is added during admission, not by the user.
+    container.labels.remove(gantry_model::team::CONFINED_LABEL);
     for (prefix, map) in [("labels", &mut container.labels), ("sysctls", &mut container.sysctls)] {
         all.extend(std::mem::take(map).into_iter().map(|(key, value)| (format!("{prefix}.{key}"), value)));
     }

@@ -148,6 +148,11 @@ fn add(labels: &mut BTreeMap<String, String>, node: &Node, path: &str, key: &str
     }
 }
 
+/// Returns the project's own `x-gantry.team`.
+pub fn team(project: &Project) -> Option<String> {
+    project.extensions.strings(KEY)["team"].as_str().filter(|team| !team.is_empty()).map(str::to_owned)
+}
+
 /// Returns the project's own `x-gantry.snapshot`.
 pub fn has_snapshots(project: &Project, notes: &mut Diagnostics) -> bool {
     let value = &project.extensions.strings(KEY)["snapshot"];

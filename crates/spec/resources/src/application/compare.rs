@@ -3,7 +3,6 @@
 use super::{LABEL_NEEDS, LABEL_SCALE};
 use gantry_model::job::{JobSpec, ResidentTrigger};
 use gantry_model::service::{ServiceSpec, TaskResources, TaskSpec};
-use gantry_model::team::LABEL_SAME;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns whether the two specs use different service modes, such as replicated and global. Changing the
@@ -23,7 +22,7 @@ pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec, network_id: impl
     if network_aliases(stored, &network_id) != network_aliases(wanted, &network_id) {
         return false;
     }
-    let (stored, mut wanted) = (normalized(without_added_labels(stored, wanted)), normalized(wanted.clone()));
+    let (stored, mut wanted) = (normalized(stored.clone()), normalized(wanted.clone()));
     let ports = wanted.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
     for (port, chosen) in ports.zip(stored.ports()) {
         // A service keeps the port that it was assigned from a range.
@@ -45,37 +44,6 @@ fn network_aliases(
         aliases.entry(network_id(&network.target)).or_default().extend(&network.aliases);
     }
     aliases
-}
-
-/// Returns a copy of the stored spec without the labels that admission control added. Admission control adds
-/// labels so that a service matches the RBAC grants of the user who deploys it.
-pub fn without_added_labels(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
-    type Labels = BTreeMap<String, String>;
-    let strip = |labels: &mut Labels, asked: &Labels, also: &Labels| {
-        let named = labels.get(LABEL_SAME).cloned().unwrap_or_default();
-        let is_added = |key: &String, value: &String| {
-            key.starts_with(LABEL_SAME)
-                || named.split(',').any(|one| one == key)
-                || also.get(key) == Some(value)
-        };
-        labels.retain(|key, value| asked.contains_key(key) || !is_added(key, value));
-    };
-    let mut spec = stored.clone();
-    let (Some(container), Some(asked)) =
-        (&mut spec.task_template.container_spec, &wanted.task_template.container_spec)
-    else {
-        return spec;
-    };
-    strip(&mut spec.labels, &wanted.labels, &container.labels);
-    strip(&mut container.labels, &asked.labels, &stored.labels);
-    for (mount, asked) in container.mounts.iter_mut().zip(&asked.mounts) {
-        let Some(options) = &mut mount.volume_options else { continue };
-        strip(&mut options.labels, &asked.volume_options.clone().unwrap_or_default().labels, &stored.labels);
-        mount
-            .volume_options
-            .take_if(|options| asked.volume_options.is_none() && *options == Default::default());
-    }
-    spec
 }
 
 /// Clears the fields that managers fill in and canonicalizes equivalent values.
@@ -131,11 +99,11 @@ mod tests {
         }));
         let stored = |port: u16| {
             spec(json!({
-                "Labels": {"com.docker.compose.project.working_dir": "/old", "gantry.scale": "1", "team": "a"},
+                "Labels": {"com.docker.compose.project.working_dir": "/old", "gantry.scale": "1"},
                 "UpdateConfig": {"MaxFailureRatio": 0.1},
                 "EndpointSpec": {"Mode": "vip", "Ports": [{"TargetPort": 80, "PublishedPort": port}]},
                 "TaskTemplate": {
-                    "ContainerSpec": {"Image": "web", "Labels": {"team": "a", "gantry.same": "team"}},
+                    "ContainerSpec": {"Image": "web"},
                     "Networks": [{"Target": "id"}],
                     "Resources": {"Limits": {}},
                     "ForceUpdate": 3,

@@ -48,7 +48,7 @@ pub struct Arguments {
     #[arg(long)]
     dry_run: bool,
     /// Do not prompt for confirmation
-    #[arg(short, long)]
+    #[arg(short, long, alias = "yes")]
     force: bool,
     /// The destination of the backups, as for `gantry backup init`. Not needed to continue
     #[arg(requires = "password_file")]

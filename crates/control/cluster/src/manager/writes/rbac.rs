@@ -8,6 +8,7 @@ use crate::request::Reply;
 use gantry_planner::{Change, Object, ObjectRef};
 use gantry_rbac::Policy;
 use gantry_rbac::edit::{self, EditError, Step};
+use gantry_rbac::record::{RecordType, Team};
 
 /// Validates and atomically applies `steps`.
 pub async fn edit(manager: &Manager, steps: &[Step]) -> Result<Reply> {
@@ -15,6 +16,9 @@ pub async fn edit(manager: &Manager, steps: &[Step]) -> Result<Reply> {
     manager.store.confirm().await?;
     commit(manager, |state| {
         let outcome = edit::apply(&Policy::new(state.rbac().iter().cloned()), steps, manager.store.now())?;
+        for team in outcome.remove.iter().filter_map(|key| key.strip_prefix(&Team::key(""))) {
+            gantry_planner::team::check_removal(state, team)?;
+        }
         let gone = outcome.remove.into_iter().map(|key| Change::delete(ObjectRef::Rbac(key)));
         let put = outcome.put.into_iter().map(|entry| Change::force(Object::Rbac(Box::new(entry))));
         Ok((gone.chain(put).collect(), Reply::Done))

@@ -86,6 +86,7 @@ pub async fn promote(manager: &Manager, id: &ServiceId) -> Result<Reply> {
 pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
     commit(manager, |state| {
         let service = find::service(state, id.as_str())?;
+        snapshot::check_service_removal(state, &service)?;
         Ok((vec![write::removal(&service)?], Reply::Done))
     })
     .await

@@ -7,12 +7,14 @@ use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
 use gantry_model::service::{LABEL_STACK, Service};
 use gantry_model::task::Task;
+use gantry_model::team::team_of;
 use std::collections::BTreeSet;
 
 /// The rules that apply to one task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Affinity {
     rules: Vec<Rule>,
+    team: String,
 }
 
 impl Affinity {
@@ -31,7 +33,8 @@ impl Affinity {
             let theirs = theirs.filter(|rule| rule.is_anti && rule.service == own.spec.name);
             rules.extend(theirs.map(|rule| Rule { service: other.spec.name.clone(), ..rule.clone() }));
         }
-        Self { rules }
+        let team = if rules.is_empty() { "" } else { team_of(&own.spec.labels) }.to_owned();
+        Self { rules, team }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -41,7 +44,10 @@ impl Affinity {
     /// Returns whether `node` meets all rules for the replica in `slot` of the service `own`.
     pub fn allows(&self, state: &State, own: &ServiceId, slot: u64, node: &Node) -> bool {
         self.rules.iter().all(|rule| {
-            let Some(other) = state.service_named(&rule.service) else { return rule.is_anti };
+            // Another team could otherwise choose this service's nodes by taking the name.
+            let other =
+                state.service_named(&rule.service).filter(|other| team_of(&other.spec.labels) == self.team);
+            let Some(other) = other else { return rule.is_anti };
             let is_own = other.id == *own;
             let nodes = occupied_nodes(state, other, is_own.then_some(slot));
             let is_near = nodes.iter().filter_map(|id| state.node(id)).any(|it| rule_joins(rule, it, node));

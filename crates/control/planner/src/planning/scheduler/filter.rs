@@ -195,7 +195,7 @@ impl Requirements {
         self.owner.iter_mut().filter(|owner| !with_nodes.contains(*owner)).for_each(String::clear);
     }
 
-    /// Returns `false` if `node` is dedicated to another owner.
+    /// Returns `false` if `node` is dedicated to another team.
     pub fn may_use(&self, node: &Node) -> bool {
         self.owner.as_deref().is_none_or(|owner| node.owner().is_none_or(|own| own == owner))
     }
@@ -283,7 +283,7 @@ impl<'s> NodeWithLoad<'s> {
 pub enum Filter {
     /// The node is down, paused or drained.
     Ready,
-    /// The node is reserved for another owner.
+    /// The node is reserved for another team.
     Reserved,
     /// The node has insufficient unreserved CPU, memory or generic resources.
     Resources,
@@ -382,7 +382,7 @@ impl Filter {
         let on = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
         match self {
             Self::Ready => format!("{on} not available for new tasks"),
-            Self::Reserved => format!("{on} reserved for another owner"),
+            Self::Reserved => format!("{on} reserved for another team"),
             Self::Resources => format!("insufficient resources on {on}"),
             Self::Disk => format!("insufficient unreserved disk space for volumes on {on}"),
             Self::Reservation => format!("reservation missing or in use on {on}"),

@@ -421,10 +421,9 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     let networks = unanswered_ports(state, wanted)
         .into_iter()
         .chain(settings.scales_to_zero(wanted).then(|| wake_warning(state, wanted)).flatten());
-    let others = networks.chain(team::warnings(state, wanted));
     let data = data_warning(wanted).into_iter().chain(volume::change::sharing_warning(state, wanted));
     preferences
-        .chain(others)
+        .chain(networks)
         .chain(data)
         .chain(fencing_warning(wanted))
         .chain(volume::local_path::warning(state, wanted))

@@ -6,11 +6,11 @@ use crate::state::State;
 use gantry_model::cluster_volume::{
     ClusterVolume, GROUP_PREFIX, Topology, VolumeAvailability, VolumeClaim, VolumeSharing,
 };
-use gantry_model::container::Mount;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::task::Task;
-use gantry_model::team::missing_creator_label;
+use gantry_model::team::team_of;
+use gantry_rbac::{Kind, Operation, Verb};
 use std::sync::Arc;
 
 /// Why a task cannot have a cluster volume. The text becomes part of the pending task's status.
@@ -39,7 +39,7 @@ impl Demand {
         }
         let claims = claims(state);
         let claimants = |volume: &Stored<'_>| claims.get(&volume.metadata.id).map_or(&[][..], Vec::as_slice);
-        let candidates = |((source, read_only), mount): ((String, bool), &Mount)| {
+        let candidates = |(source, read_only): (String, bool)| {
             let mut volumes: Vec<Stored<'_>> = match source.strip_prefix(GROUP_PREFIX) {
                 Some(group) => state
                     .resources()
@@ -56,7 +56,7 @@ impl Demand {
             };
             volumes.sort_by_key(|it| (!was_used(it), claimants(it).len(), &it.metadata.name));
             let all = volumes.iter().map(|it| {
-                check_owner(task, mount, *it)?;
+                check_team(state, task, *it)?;
                 candidate(state, task, *it, claimants(it), read_only)
             });
             let (usable, refused): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
@@ -68,8 +68,7 @@ impl Demand {
             }
             Ok(usable.into_iter().flatten().collect())
         };
-        let mounts = task.spec.mounts().iter().filter(|mount| mount.is_cluster());
-        Self(sources.into_iter().zip(mounts).map(candidates).collect())
+        Self(sources.into_iter().map(candidates).collect())
     }
 
     /// Returns whether the task has no cluster mounts.
@@ -97,24 +96,19 @@ impl Demand {
     }
 }
 
-/// Checks that the mount and the volume belong to the same team. The name may have been reused since the
-/// mount was admitted.
-fn check_owner(task: &Task, mount: &Mount, volume: Stored<'_>) -> Result<(), Unusable> {
-    let (name, labels) = (&volume.metadata.name, &volume.metadata.labels);
-    let wanted = mount.volume_options.as_ref().map(|options| &options.labels);
-    if let Some(label) = wanted.and_then(|wanted| missing_creator_label(wanted, &[labels])) {
-        return Err(Unusable(format!(
-            "cluster volume {name} belongs to another owner (it lacks the label {label})"
-        )));
+/// Checks that a task's team may use a volume. The name may have been reused since the mount was admitted.
+fn check_team(state: &State, task: &Task, volume: Stored<'_>) -> Result<(), Unusable> {
+    let (name, team) = (&volume.metadata.name, team_of(&task.service_labels));
+    match crate::team::may_use(
+        state,
+        team,
+        &Operation::new(Verb::Use, Kind::Volume, name, &volume.metadata.labels),
+    ) {
+        true => Ok(()),
+        false => Err(Unusable(format!(
+            "cluster volume {name} belongs to another team, which does not share it with team {team}"
+        ))),
     }
-    let own =
-        Vec::from_iter(task.spec.container_spec.iter().map(|container| &container.labels).chain(wanted));
-    missing_creator_label(labels, &own).map_or(Ok(()), |label| {
-        Err(Unusable(format!(
-            "cluster volume {name} was created by a user who is restricted to the label {label}, which this \
-             service's containers lack"
-        )))
-    })
 }
 
 fn candidate(

@@ -22,7 +22,7 @@ use gantry_model::offer::{OfferOperation, RESERVATION_LABEL, ReservedResources};
 use gantry_model::service::{ServiceMode, ServiceSpec};
 use gantry_model::task::{Task, TaskState};
 use gantry_model::task_volume::{CACHE_LABEL, FILESYSTEM_OPTION, SIZE_LABEL, SIZE_OPTION};
-use gantry_model::team::{OWNER_LABEL, SCHEDULER_LABEL};
+use gantry_model::team::{SCHEDULER_LABEL, TEAM_LABEL};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -199,7 +199,7 @@ impl Launch {
         let settings = [("failover", "false"), ("keep-for", RETENTION)].into_iter().chain(deadline);
         spec.labels.extend(settings.map(|(key, value)| (format!("{PREFIX}{key}"), value.to_owned())));
         spec.labels.insert(SCHEDULER_LABEL.to_owned(), self.scheduler.clone());
-        spec.labels.extend((!self.owner.is_empty()).then(|| (OWNER_LABEL.to_owned(), self.owner.clone())));
+        spec.labels.extend((!self.owner.is_empty()).then(|| (TEAM_LABEL.to_owned(), self.owner.clone())));
         Ok(spec)
     }
 }

@@ -13,7 +13,7 @@ use crate::{cluster_volume, reservation, volume};
 use gantry_model::container::check_volume_name;
 use gantry_model::node::Node;
 use gantry_model::offer::{OfferOperation, PORTS, PersistentVolume, ReservedResources};
-use gantry_model::team::{self, OWNER_LABEL, SCHEDULER_LABEL};
+use gantry_model::team::{self, SCHEDULER_LABEL, TEAM_LABEL};
 use gantry_resources::reservation::Reservation;
 use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource as _, ResourceKey};
@@ -117,7 +117,7 @@ impl<'a> Acceptor<'a> {
         let (scheduler, owner) = (self.scheduler.to_owned(), self.owner.to_owned());
         let spec = Reservation { scheduler, owner, node_id: self.node.id.clone(), resources };
         let mut raw = RawResource::new(Reservation::KIND, name, &spec);
-        let labels = [(SCHEDULER_LABEL, spec.scheduler), (OWNER_LABEL, spec.owner)].into_iter();
+        let labels = [(SCHEDULER_LABEL, spec.scheduler), (TEAM_LABEL, spec.owner)].into_iter();
         raw.metadata.labels = labels
             .filter(|(_, value)| !value.is_empty())
             .map(|(key, value)| (key.to_owned(), value))

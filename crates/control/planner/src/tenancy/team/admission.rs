@@ -14,24 +14,20 @@ use gantry_model::job::is_transient;
 use gantry_model::node::Node;
 use gantry_model::offer::reservation_of;
 use gantry_model::service::{Service, ServiceMode, ServiceSpec};
-use gantry_model::team::OWNER_LABEL;
+use gantry_model::team::TEAM_LABEL;
 use gantry_resources::reservation::Reservation;
 
-/// Checks a spec against the quota of the owner in its template.
+/// Checks that a spec keeps its service's team, and fits in that team's quota.
 pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) -> Result<(), ValidationError> {
     let (owner, quotas) = (&wanted.task_template.owner, state.indexes.accounts.quotas());
     let old = existing.map(|service| &service.spec);
-    let Some(quota) = quotas.get(owner) else {
-        return match old.map(|old| &old.task_template.owner).filter(|old| quotas.contains_key(*old)) {
-            Some(old) => Err(ValidationError::Precondition(format!(
-                "cannot change label {OWNER_LABEL} on service {}: the current owner, {old}, has a quota, \
-                 so the new owner must also have a quota (see: gantry quota ls)",
-                wanted.name
-            ))),
-            None => Ok(()),
-        };
-    };
-    let old = old.filter(|old| old.task_template.owner == *owner);
+    if old.is_some_and(|old| old.task_template.owner != *owner) {
+        return Err(ValidationError::Precondition(format!(
+            "cannot change the team of service {}, which is in its label {TEAM_LABEL}",
+            wanted.name
+        )));
+    }
+    let Some(quota) = quotas.get(owner) else { return Ok(()) };
     let message = |reason: String| format!("quota of {owner} {reason}");
     let error = too_many(state, quota, wanted, old)
         .map(message)
@@ -45,7 +41,7 @@ fn too_many(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&Ser
     let has = state.indexes.accounts.get(&wanted.task_template.owner).map_or(0, |account| account.services);
     let limit = quota.services.filter(|limit| old.is_none() && has >= *limit)?;
     Some(format!(
-        "exceeded: services limit is {limit}, and the owner already has {has}, so service {} cannot be added",
+        "exceeded: services limit is {limit}, and the team already has {has}, so service {} cannot be added",
         wanted.name
     ))
 }
@@ -129,13 +125,4 @@ fn steady_tasks(state: &State, spec: &ServiceSpec) -> u64 {
         }
         _ => 0,
     }
-}
-
-/// Warns if the service's owner has no quota although other owners do. This suggests a typo in the owner's
-/// name.
-pub fn warnings(state: &State, wanted: &ServiceSpec) -> Option<String> {
-    let (owner, quotas) = (&wanted.task_template.owner, state.indexes.accounts.quotas());
-    (!owner.is_empty() && !quotas.is_empty() && !quotas.contains_key(owner)).then(|| {
-        format!("no quota is defined for owner {owner}: check the {OWNER_LABEL} label (see: gantry quota ls)")
-    })
 }

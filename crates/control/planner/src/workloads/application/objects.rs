@@ -3,7 +3,6 @@
 //! Names are predictable, so someone else can create an object first. An object is used only if the
 //! application owns it, or if `docker stack deploy` made the same object for the same team.
 
-use super::ownership;
 use crate::change::Change;
 use crate::error::ValidationError;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
@@ -11,7 +10,7 @@ use crate::state::State;
 use crate::validate;
 use gantry_model::network::NetworkSpec;
 use gantry_model::secret::{Config, DataSpec, Secret};
-use gantry_model::service::{ContainerSpec, ServiceSpec};
+use gantry_model::team::team_of;
 use gantry_rbac::Labels;
 use gantry_resources::application::{LABEL_HASH, LABEL_STACK, is_part_of};
 use jiff::Timestamp;
@@ -41,9 +40,8 @@ pub enum Conflict {
     Foreign,
     /// A secret has the name of a generated one, but the deployment cannot use it as that.
     #[error(
-        "it already exists, but was not generated for this application with the same access labels. Existing \
-         data may need it. Deploy as the team that it belongs to, or choose another name. To use it as it is, \
-         remove `x-gantry.generate`"
+        "it already exists, but was not generated for this application. Existing data may need it. Choose another \
+         name. To use it as it is, remove `x-gantry.generate`"
     )]
     Generated,
     /// A secret or config has other content.
@@ -64,13 +62,13 @@ pub struct Claimant<'a> {
     pub state: &'a State,
     /// The name of the application.
     pub application: &'a str,
-    /// The specs of the services that the deployment writes.
-    pub services: Vec<&'a ServiceSpec>,
+    /// The application's team.
+    pub team: &'a str,
 }
 
 impl Claimant<'_> {
-    /// Decides about an existing network. `wanted` has the labels that admission would add. A network with an
-    /// explicit name may belong to another application.
+    /// Decides about an existing network. One with an explicit name may belong to another application of the
+    /// team.
     ///
     /// # Errors
     ///
@@ -82,13 +80,12 @@ impl Claimant<'_> {
         is_explicit: bool,
     ) -> Result<Claim, Conflict> {
         let (id, stored) = (&existing.network.id, &existing.network.spec);
-        let joins = |spec: &ServiceSpec| spec.effective_networks().iter().any(|it| it.target == id.as_str());
         let owner = existing.application.as_deref();
         let project = owner.or(stored.labels.get(LABEL_STACK).map(String::as_str));
         let is_shared = is_explicit
             && project.is_some_and(|project| project != self.application)
-            && self.has_same_access(&stored.labels, &wanted.labels);
-        if !is_shared && !self.may_use(owner, &stored.labels, &wanted.labels, joins) {
+            && team_of(&stored.labels) == self.team;
+        if !is_shared && !self.may_use(owner, &stored.labels) {
             return Err(Conflict::Foreign);
         }
         // The hash also covers the labels, which name the application.
@@ -111,24 +108,15 @@ impl Claimant<'_> {
         wanted: &DataSpec,
         is_generated: bool,
     ) -> Result<Claim, Conflict> {
-        let mounts = |it: &ContainerSpec| it.secrets.iter().any(|used| used.secret_name == wanted.name);
-        let (owner, labels) = (existing.application.as_deref(), &existing.spec.labels);
-        // Whoever deployed a password may know it, so every label counts, even if no grant selects it now.
-        let mut added = labels.clone();
-        added.retain(|key, _| !wanted.labels.contains_key(key));
-        let is_trusted = || {
-            let is_of_team = |spec: &ServiceSpec| ownership::owns(&added, &spec.labels);
-            ownership::owns(&wanted.labels, labels)
-                && (added.is_empty() || self.is_established(labels, is_of_team))
-        };
-        if is_generated && !(existing.generated && is_trusted()) {
-            return Err(Conflict::Generated);
-        }
         if existing.generated != is_generated {
-            return Err(Conflict::Foreign);
+            return Err(if is_generated { Conflict::Generated } else { Conflict::Foreign });
         }
-        let object = ObjectRef::Secret(existing.id.clone());
-        self.data(object, owner, &existing.spec, wanted, |it| is_generated || mounts(it))
+        self.data(
+            ObjectRef::Secret(existing.id.clone()),
+            existing.application.as_deref(),
+            &existing.spec,
+            wanted,
+        )
     }
 
     /// Decides about an existing config, like [`Self::secret`].
@@ -137,9 +125,12 @@ impl Claimant<'_> {
     ///
     /// Fails if the config is someone else's, or has other content.
     pub fn config(&self, existing: &Config, wanted: &DataSpec) -> Result<Claim, Conflict> {
-        let mounts = |it: &ContainerSpec| it.configs.iter().any(|used| used.config_name == wanted.name);
-        let object = ObjectRef::Config(existing.id.clone());
-        self.data(object, existing.application.as_deref(), &existing.spec, wanted, mounts)
+        self.data(
+            ObjectRef::Config(existing.id.clone()),
+            existing.application.as_deref(),
+            &existing.spec,
+            wanted,
+        )
     }
 
     fn data(
@@ -148,10 +139,8 @@ impl Claimant<'_> {
         owner: Option<&str>,
         stored: &DataSpec,
         wanted: &DataSpec,
-        mounts: impl Fn(&ContainerSpec) -> bool,
     ) -> Result<Claim, Conflict> {
-        let refers = |spec: &ServiceSpec| spec.task_template.container_spec.as_ref().is_some_and(&mounts);
-        if !self.may_use(owner, &stored.labels, &wanted.labels, refers) {
+        if !self.may_use(owner, &stored.labels) {
             return Err(Conflict::Foreign);
         }
         let has_content = stored.data == wanted.data || wanted.data.is_empty() && owner.is_some();
@@ -159,37 +148,10 @@ impl Claimant<'_> {
         (has_content && stored.templating == wanted.templating).then_some(claim).ok_or(Conflict::Content)
     }
 
-    fn may_use(
-        &self,
-        owner: Option<&str>,
-        stored: &Labels,
-        wanted: &Labels,
-        refers: impl Fn(&ServiceSpec) -> bool,
-    ) -> bool {
-        match owner {
-            // Another team may have had an application of this name.
-            Some(owner) => {
-                owner == self.application
-                    && (self.has_same_access(stored, wanted) || self.is_established(stored, refers))
-            }
-            None => is_part_of(stored, self.application) && self.has_same_access(stored, wanted),
-        }
-    }
-
-    fn has_same_access(&self, stored: &Labels, wanted: &Labels) -> bool {
-        ownership::selected(self.state, stored) == ownership::selected(self.state, wanted)
-    }
-
-    /// Returns whether the services show that an object with these labels is theirs, as when an administrator
-    /// deploys a team's application: one of them already refers to it, or all have its access labels.
-    fn is_established(&self, stored: &Labels, refers: impl Fn(&ServiceSpec) -> bool) -> bool {
-        let access = ownership::selected(self.state, stored);
-        let is_written =
-            |name: &str| self.services.is_empty() || self.services.iter().any(|it| it.name == name);
-        super::services(self.state, self.application).any(|it| is_written(&it.spec.name) && refers(&it.spec))
-            || !access.is_empty()
-                && !self.services.is_empty()
-                && self.services.iter().all(|spec| ownership::owns(&access, &spec.labels))
+    fn may_use(&self, owner: Option<&str>, labels: &Labels) -> bool {
+        // Another team may have had an application of this name.
+        team_of(labels) == self.team
+            && owner.map_or_else(|| is_part_of(labels, self.application), |owner| owner == self.application)
     }
 }
 

@@ -2,16 +2,13 @@
 //!
 //! Admission control checks access to the object that has a given name when the request arrives. Later, that
 //! object may be removed and another team may reuse the name. Deployments therefore store IDs instead of
-//! names. Releases still contain names, so a rollback checks those names again.
+//! names. Releases still contain names, so a rollback goes through admission again.
 
-use super::{ownership, releases};
 use crate::allocator::is_of_node;
 use crate::error::ValidationError;
 use crate::find;
 use crate::state::State;
 use gantry_model::service::{NetworkAttachmentConfig, ServiceSpec};
-use gantry_model::time::Time;
-use gantry_rbac::Labels;
 
 /// Resolves the network, secret and config names in `spec` and stores their IDs in `spec`. An unknown name is
 /// left unchanged, so that validation reports the name later.
@@ -51,82 +48,37 @@ pub(super) fn check_pinned(state: &State, spec: &ServiceSpec) -> Result<(), Vali
     }
 }
 
-/// Checks that a release refers only to objects that the release's author was allowed to use. The check does
-/// not depend on who requests the rollback.
-///
-/// Names are unique and cannot be changed. If an object has the referenced name and is older than the
-/// release, admission control has therefore already approved that object. If the object is newer than the
-/// release, the object must have all of the service's ownership labels.
-///
-/// Checking the permissions of the user who requests the rollback would not be enough, because that user may
-/// have access to several teams.
+/// Checks that the objects that a release refers to still exist.
 ///
 /// # Errors
 ///
-/// Fails if the release does not exist, or if a referenced object was removed or replaced by one with a
-/// different owner.
+/// Fails with the first one that was removed.
 pub fn check_rollback<'s>(
     state: &State,
     application: &str,
     number: u64,
     specs: impl IntoIterator<Item = &'s ServiceSpec>,
 ) -> Result<(), ValidationError> {
-    let release = releases(state, application).into_iter().find(|release| release.spec.number == number);
-    let release = release.ok_or_else(|| ValidationError::NoSuchResource {
-        noun: "release",
-        name: format!("{application}.release-{number}"),
-    })?;
-    let released_at = release.metadata.created_at.map(Time::timestamp);
-    for spec in specs {
-        let mut labels = spec.labels.clone();
-        labels.extend(release.metadata.labels.clone());
-        let owner = ownership::selected(state, &labels);
-        for (kind, name, found) in resolve(state, spec) {
-            let problem = match found {
-                None => "was removed, for example by `docker stack rm`",
-                Some(found) if found.created_at.is_some_and(|time| Some(time.timestamp()) <= released_at) => {
-                    continue;
-                }
-                Some(found) if ownership::owns(&owner, found.labels) => continue,
-                Some(_) => "was recreated with a different owner",
-            };
-            return Err(ValidationError::Precondition(format!(
-                "cannot roll back {application} to release {number} because the release's {kind} {name} \
-                 {problem}. Run `gantry up` with that release's Compose files instead. If the {kind} is \
-                 external, you can recreate the {kind} and retry the rollback"
-            )));
-        }
-    }
-    Ok(())
+    specs.into_iter().find_map(|spec| first_missing(state, spec)).map_or(Ok(()), |(kind, name)| {
+        Err(ValidationError::Precondition(format!(
+            "cannot roll back {application} to release {number} because the release's {kind} {name} was removed, for \
+             example by `docker stack rm`. Run `gantry up` with that release's Compose files instead. If the {kind} is \
+             external, you can recreate the {kind} and retry the rollback"
+        )))
+    })
 }
 
-/// An object that a spec refers to.
-struct Found<'s> {
-    labels: &'s Labels,
-    created_at: Option<Time>,
-}
-
-/// Returns the kind, name and resolved object of each reference in `spec`.
-fn resolve<'s>(state: &'s State, spec: &'s ServiceSpec) -> Vec<(&'static str, &'s str, Option<Found<'s>>)> {
-    let mut all = Vec::new();
-    for target in cluster_networks(spec) {
-        let found = find::exact_network(state, target)
-            .ok()
-            .map(|it| Found { labels: &it.network.spec.labels, created_at: it.network.created.parse().ok() });
-        all.push(("network", target, found));
+/// Returns the kind and name of a reference in `spec` that does not resolve.
+fn first_missing<'s>(state: &State, spec: &'s ServiceSpec) -> Option<(&'static str, &'s str)> {
+    if let Some(network) = cluster_networks(spec).find(|it| find::exact_network(state, it).is_err()) {
+        return Some(("network", network));
     }
-    let Some(container) = &spec.task_template.container_spec else { return all };
-    for secret in &container.secrets {
-        let found = find::referenced_secret(state, secret).ok();
-        let found = found.map(|it| Found { labels: &it.spec.labels, created_at: it.created_at });
-        all.push(("secret", secret.secret_name.as_str(), found));
-    }
-    for config in &container.configs {
-        let found = find::referenced_config(state, config).ok();
-        let found = found.map(|it| Found { labels: &it.spec.labels, created_at: it.created_at });
-        all.push(("config", config.config_name.as_str(), found));
-    }
-    all
+    let container = spec.task_template.container_spec.as_ref()?;
+    let secret = container.secrets.iter().find(|it| find::referenced_secret(state, it).is_err());
+    let config = container.configs.iter().find(|it| find::referenced_config(state, it).is_err());
+    secret
+        .map(|it| ("secret", it.secret_name.as_str()))
+        .or(config.map(|it| ("config", it.config_name.as_str())))
 }
 
 fn cluster_networks(spec: &ServiceSpec) -> impl Iterator<Item = &str> {

@@ -12,7 +12,7 @@ use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::ResourceId;
 use gantry_model::service::{Service, ServiceSpec};
 use gantry_resources::application::{
-    Application, DeploymentState, LABEL_STACK, Recreate, is_part_of, without_added_labels,
+    Application, Component, DeploymentState, LABEL_STACK, Recreate, is_part_of,
 };
 use gantry_resources::release::{Release, ReleaseState, ReleaseStatus};
 use gantry_resources::{RawResource, Resource, ResourceKey};
@@ -53,9 +53,12 @@ pub(super) fn record(
     changes: &mut Vec<Change>,
 ) -> u64 {
     let (name, all) = (&submission.name, releases(state, &submission.name));
-    // A release has one snapshot, and a container that is created again may migrate the data.
-    let needs_snapshot =
-        new.snapshot.is_some() && submission.spec.services.values().any(|it| it.recreate == Recreate::Always);
+    // A release has one snapshot, and a container that runs again may migrate the data with a changed script.
+    let runs_again = |it: &Component| {
+        it.recreate == Recreate::Always
+            || state.service_named(&it.spec.name).is_some_and(|old| super::needs_start(state, old))
+    };
+    let needs_snapshot = new.snapshot.is_some() && submission.spec.services.values().any(runs_again);
     if let Some(last) = all.last().filter(|last| has_same_services(last.spec, new))
         && !needs_snapshot
         && submission.spec.restored_snapshot.is_none()
@@ -87,10 +90,7 @@ pub(super) fn record(
 }
 
 fn has_same_services(stored: &Release, new: &Release) -> bool {
-    let has = |(key, wanted)| {
-        stored.services.get(key).is_some_and(|spec| without_added_labels(spec, wanted) == *wanted)
-    };
-    stored.faults == new.faults && stored.services.len() == new.services.len() && new.services.iter().all(has)
+    stored.faults == new.faults && stored.services == new.services
 }
 
 /// Returns the changes that bring the status of each unfinished release up to date. The changes also remove

@@ -14,7 +14,7 @@ mod remover;
 pub use remover::{Cleanup, Remover, preview, progress};
 
 use super::objects::Claim;
-use super::{faults, ownership, releases};
+use super::{faults, releases};
 use crate::change::Change;
 use crate::error::{self, ValidationError};
 use crate::object::ObjectRef;
@@ -27,6 +27,7 @@ use gantry_model::id::{NodeId, ResourceId};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::task_volume::ANONYMOUS_LABEL;
+use gantry_model::team::team_of;
 use gantry_rbac::{Kind, Labels};
 use gantry_resources::application::api::ObjectName;
 use gantry_resources::application::{Application, LABEL_PROJECT, LABEL_SERVICE, is_part_of, service_key};
@@ -83,7 +84,7 @@ impl Submission {
             services: services.iter().map(|it| (it.id.clone(), service_key(&it.spec).to_owned())).collect(),
             ..Removal::default()
         };
-        let (is_whole, access) = (request.services.is_none(), ownership::selected(state, &labels));
+        let (is_whole, team) = (request.services.is_none(), team_of(&labels));
         // `docker stack deploy` records no owner, and anyone can set its label.
         let is_own = |kind, owner: &Option<String>, object: &str, labels: &Labels| {
             let is_external = |it: &ObjectName| match (kind, it) {
@@ -92,10 +93,10 @@ impl Submission {
                 | (Kind::Config, ObjectName::Config(name)) => name == object,
                 _ => false,
             };
-            let is_of_stack = || is_part_of(labels, name) && ownership::selected(state, labels) == access;
             is_whole
+                && team_of(labels) == team
                 && !request.external.iter().any(is_external)
-                && owner.as_ref().map_or_else(is_of_stack, |owner| owner == name)
+                && owner.as_ref().map_or_else(|| is_part_of(labels, name), |owner| owner == name)
                 && may_delete(kind, object, labels)
         };
         for it in state.networks().iter() {

@@ -38,6 +38,8 @@ enum Refusal {
     Restoring(String),
     #[error("volume {0} is moving to another node")]
     Moving(String),
+    #[error("it has ended before it changed anything")]
+    NeverRan,
     #[error("no release has replaced it")]
     Current,
     #[error("release {0}, which replaced it, was deployed without a snapshot")]
@@ -141,7 +143,12 @@ pub fn plan(state: &State, name: &str) -> Result<Option<DataSnapshot>, Validatio
 
 /// Returns the snapshot that was taken when the release `number` was replaced.
 fn after<'s>(state: &'s State, name: &str, number: u64) -> Result<&'s DataSnapshot, Refusal> {
-    let later = releases(state, name).into_iter().filter(|it| it.spec.number > number);
+    let (earlier, later): (Vec<_>, Vec<_>) =
+        releases(state, name).into_iter().partition(|it| it.spec.number <= number);
+    let own = earlier.last().filter(|it| it.spec.number == number).and_then(|it| it.spec.snapshot.as_ref());
+    if own.is_some_and(|it| it.taken_at.is_none()) {
+        return Err(Refusal::NeverRan);
+    }
     for (expected, release) in (number + 1..).zip(later) {
         match release.spec.snapshot.as_ref().filter(|_| release.spec.number == expected) {
             Some(snapshot) if snapshot.taken_at.is_some() => return Ok(snapshot),
@@ -182,19 +189,42 @@ pub fn unfinished_rollback(state: &State, name: &str) -> Option<String> {
     })
 }
 
-/// Checks that returning a service to its previous spec would not run a newer version on older data.
+/// Checks that a user can return a service to its previous spec.
 ///
 /// # Errors
 ///
-/// Fails after an [`unfinished_rollback`] of the service's application.
+/// Fails after an [`unfinished_rollback`], because a newer version would run on older data. Also fails if the
+/// previous spec is the one with which the application was stopped.
 pub fn check_service_rollback(state: &State, service: &Service) -> Result<(), ValidationError> {
-    let application = service.spec.labels.get(LABEL_STACK);
-    application.and_then(|name| unfinished_rollback(state, name)).map_or(Ok(()), |reason| {
+    let is_deployed = |name: &&String| state.resources().get::<Application>(name).is_some();
+    let Some(name) = service.spec.labels.get(LABEL_STACK).filter(is_deployed) else { return Ok(()) };
+    let would_stop =
+        !service.spec.is_stopped() && service.previous_spec.as_ref().is_some_and(|it| it.is_stopped());
+    let stopped =
+        || would_stop.then(|| "it was stopped before its last update. Use `gantry rollback`".to_owned());
+    unfinished_rollback(state, name).or_else(stopped).map_or(Ok(()), |reason| {
         Err(ValidationError::Precondition(format!(
             "cannot roll back service {}: {reason}",
             service.spec.name
         )))
     })
+}
+
+/// Checks that a user can remove a service.
+///
+/// # Errors
+///
+/// Fails while a rollback replaces its application's data, which needs the service for its tasks.
+pub fn check_service_removal(state: &State, service: &Service) -> Result<(), ValidationError> {
+    let status =
+        service.spec.labels.get(LABEL_STACK).map(|name| super::status(state, name)).unwrap_or_default();
+    match status.running().is_some_and(|it| it.stage.replaces_data()) {
+        true => Err(ValidationError::Precondition(format!(
+            "cannot remove service {} while a rollback replaces its data. Try again in a moment",
+            service.spec.name
+        ))),
+        false => Ok(()),
+    }
 }
 
 /// Returns the releases whose data was kept when they were replaced.
@@ -291,11 +321,20 @@ pub fn reset(state: &State) -> Vec<Change> {
     state.resources().all::<Application>().filter_map(end).collect()
 }
 
-/// Returns the IDs of the snapshots that outlast the next one. Failed attempts never displace the data of the
-/// last release that worked.
-pub(super) fn kept(state: &State, name: &str) -> Vec<String> {
+/// Returns the IDs of the snapshots that the next one displaces. Failed attempts never displace the data of the
+/// last release that worked, and an earlier application with this name keeps its own.
+pub(super) fn expired(state: &State, name: &str) -> Vec<String> {
     let succeeded =
         releases(state, name).into_iter().rev().filter(|it| it.status.state == ReleaseState::Succeeded);
-    let snapshots = succeeded.take(KEPT_RELEASES).filter_map(|it| after(state, name, it.spec.number).ok());
-    snapshots.map(|snapshot| snapshot.id.clone()).collect()
+    let succeeded = Vec::from_iter(succeeded);
+    // Neither does deploying the same version again displace the data of the version before it.
+    let earlier = succeeded.iter().find(|it| it.spec.services != succeeded[0].spec.services);
+    let snapshots = succeeded
+        .iter()
+        .take(KEPT_RELEASES)
+        .chain(earlier)
+        .filter_map(|it| after(state, name, it.spec.number).ok());
+    let kept = BTreeSet::from_iter(snapshots.map(|snapshot| &snapshot.id));
+    let all = releases(state, name).into_iter().filter_map(|it| it.spec.snapshot.as_ref());
+    all.filter(|it| it.taken_at.is_some() && !kept.contains(&it.id)).map(|it| it.id.clone()).collect()
 }

@@ -21,7 +21,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Returns the jobs that depend directly on job `name`.
 pub fn followers(state: &State, name: &str) -> Vec<Arc<Service>> {
     let alike = state.indexes.followers.get(name).iter().filter_map(|id| state.service(id));
-    alike.filter(|other| after(state, other).any(|leader| leader == name)).cloned().collect()
+    // Another team may have taken the name.
+    let team = state.service_named(name).map(|leader| &leader.spec.task_template.owner);
+    let own = alike.filter(|other| team.is_none_or(|team| other.spec.task_template.owner == *team));
+    own.filter(|other| after(state, other).any(|leader| leader == name)).cloned().collect()
 }
 
 fn after<'s>(state: &'s State, service: &Service) -> impl Iterator<Item = &'s str> + use<'s> {

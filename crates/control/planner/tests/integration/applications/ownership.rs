@@ -25,8 +25,7 @@ use gantry_planner::application::removal::{self, Cleanup, Remover};
 use gantry_planner::application::{self, Deployer, Submission, operations, references};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{Change, ClusterNetwork, Object, ObjectRef, fault};
-use gantry_rbac::record::{Entry, RecordType, User};
-use gantry_rbac::{Grant, Labels};
+use gantry_rbac::Labels;
 use gantry_resources::application::api::ObjectName;
 use gantry_resources::application::{Application, Component, LABEL_PROJECT, LABEL_STACK, Write};
 use gantry_resources::release::Release;
@@ -37,7 +36,7 @@ use gantry_resources::removal::{
 const NAME: &str = "shop";
 const NETWORK: &str = "shop_default";
 const PASSWORD: &str = "shop_password";
-/// The values of the label `team`. The administrator has none.
+/// The teams. The administrator is in the default one.
 const TEAMS: [&str; 3] = ["", "a", "b"];
 
 /// A request that has passed admission.
@@ -55,13 +54,13 @@ struct Cluster {
 }
 
 fn team_labels(team: &str) -> Labels {
-    let mut all = labels(&[(LABEL_STACK, NAME), ("team", team)]);
+    let mut all = labels(&[(LABEL_STACK, NAME), ("gantry.team", team)]);
     all.retain(|_, value| !value.is_empty());
     all
 }
 
 fn team_of(labels: &Labels) -> &str {
-    labels.get("team").map_or("", String::as_str)
+    labels.get("gantry.team").map_or("", String::as_str)
 }
 
 fn data(name: &str, content: &str, team: &str) -> DataSpec {
@@ -95,11 +94,7 @@ fn web(team: &str, version: u64) -> ServiceSpec {
 
 impl Cluster {
     fn new() -> Self {
-        let mut world = World::new(3);
-        let grants = ["a", "b"].map(|team| format!("deployer,label=team={team}").parse::<Grant>().unwrap());
-        let record = User { name: "alice".into(), grants: grants.into(), ..User::default() }.into();
-        let entry = Entry { key: User::key("alice"), version: 0, created_at: world.now, record };
-        world.apply(&[Change::force(Object::Rbac(Box::new(entry)))]);
+        let world = World::new(3);
         Self { world, deployer: Deployer::default(), remover: Remover::default(), cleanups: Vec::new() }
     }
 
@@ -119,7 +114,8 @@ impl Cluster {
         if application::services(&state, NAME).any(|it| team_of(&it.spec.labels) != team) {
             return Err(Conflict::Foreign);
         }
-        let claimant = Claimant { state: &state, application: NAME, services: vec![&spec] };
+        let claimant =
+            Claimant { state: &state, application: NAME, team: gantry_model::team::team_of(&spec.labels) };
         let page = data(&format!("page-{version}"), "page", &team);
         let network = match state.network_named(NETWORK) {
             Some(existing) => claimant.network(existing, &network(&team), false)?,
@@ -169,6 +165,8 @@ impl Cluster {
         let (state, request) =
             (&self.world.state, RemovalRequest { volumes, replace: true, ..Default::default() });
         let may_delete = |_, _: &str, labels: &Labels| team.is_empty() || team_of(labels) == team;
+        // An administrator removes the application of whichever team has it.
+        let team = application::owner_labels(state, NAME).filter(|_| team.is_empty()).map_or(team, team_of);
         let mut submission =
             removal::Submission::new(state, NAME, team_labels(team), &request, may_delete).unwrap();
         if volumes != VolumePolicy::Keep {
@@ -316,8 +314,11 @@ fn no_sequence_of_deployments_and_removals_uses_a_foreign_object_or_leaves_one()
             assert!(!is_lost, "seed {seed}: a password was removed without the volumes: {log:?}");
         }
         (1..=3).for_each(|number| cluster.world.regain(number));
-        cluster.down(VolumePolicy::All).unwrap();
-        cluster.run(30);
+        for team in TEAMS {
+            let submission = cluster.admit_down(team, VolumePolicy::All);
+            cluster.submit(&Request::Down(submission.into())).unwrap();
+            cluster.run(30);
+        }
         cluster.world.now += jiff::SignedDuration::from_mins(2);
         cluster.run(1);
         let state = &cluster.world.state;
@@ -328,7 +329,7 @@ fn no_sequence_of_deployments_and_removals_uses_a_foreign_object_or_leaves_one()
 }
 
 #[test]
-fn a_stacks_objects_are_adopted_only_if_label_content_and_access_labels_match() {
+fn a_stacks_objects_are_adopted_only_if_label_content_and_team_match() {
     let claim = |stored: DataSpec| {
         let mut cluster = Cluster::new();
         let config = cluster.new_config(stored);
@@ -338,18 +339,19 @@ fn a_stacks_objects_are_adopted_only_if_label_content_and_access_labels_match() 
     assert!(matches!(claim(data("page-1", "page", "a")), Ok(Claim::Adopt(ObjectRef::Config(_)))));
     assert_eq!(claim(data("page-1", "other", "a")), Err(Conflict::Content));
     assert_eq!(claim(data("page-1", "page", "b")), Err(Conflict::Foreign));
-    let unlabeled = DataSpec { labels: labels(&[("team", "a")]), ..data("page-1", "page", "a") };
+    let unlabeled = DataSpec { labels: labels(&[("gantry.team", "a")]), ..data("page-1", "page", "a") };
     assert_eq!(claim(unlabeled), Err(Conflict::Foreign));
 }
 
 #[test]
-fn a_password_is_not_reused_from_a_team_whose_grant_is_gone() {
+fn a_password_is_not_reused_from_another_team() {
     let mut cluster = Cluster::new();
     cluster.up(web("former", 1)).unwrap();
-    cluster.down(VolumePolicy::Keep).unwrap();
+    let submission = cluster.admit_down("former", VolumePolicy::Keep);
+    cluster.submit(&Request::Down(submission.into())).unwrap();
     cluster.run(10);
     assert_eq!(cluster.owned(), [PASSWORD]);
-    assert_eq!(cluster.admit(web("", 1), 1).err(), Some(Conflict::Generated));
+    assert_eq!(cluster.admit(web("", 1), 1).err(), Some(Conflict::Foreign));
     assert!(cluster.admit(web("former", 1), 1).is_ok());
 }
 
@@ -358,13 +360,12 @@ fn another_applications_network_is_shared_only_under_an_explicit_name_within_a_t
     let mut cluster = Cluster::new();
     cluster.up(web("a", 1)).unwrap();
     let state = &cluster.world.state;
-    let (claimant, existing) = (
-        Claimant { state, application: "blog", services: Vec::new() },
-        state.network_named(NETWORK).unwrap(),
-    );
+    let (claimant, existing) =
+        (Claimant { state, application: "blog", team: "a" }, state.network_named(NETWORK).unwrap());
     assert!(matches!(claimant.network(existing, &network("a"), true), Ok(Claim::Use(_))));
     assert_eq!(claimant.network(existing, &network("a"), false), Err(Conflict::Foreign));
-    assert_eq!(claimant.network(existing, &network("b"), true), Err(Conflict::Foreign));
+    let other = Claimant { state, application: "blog", team: "b" };
+    assert_eq!(other.network(existing, &network("b"), true), Err(Conflict::Foreign));
     let internal = NetworkSpec { internal: true, ..network("a") };
     assert_eq!(claimant.network(existing, &internal, true), Err(Conflict::Settings));
 }

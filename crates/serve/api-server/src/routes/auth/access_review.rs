@@ -124,8 +124,8 @@ async fn attempt(
             principal.require_some(verb, kind)
         }
         (_, Kind::HostMount) => {
-            admission::host::HostAdmission { authorizer: &daemon.authorizer, principal, labels: &labels }
-                .path(name, verb == Verb::Use)
+            drop(principal.claim(Verb::Create, Kind::Container, "", &mut labels));
+            admission::Admission::new(&daemon.authorizer, principal, &labels).path(name, verb == Verb::Use)
         }
         _ => principal.require(&Operation::new(verb, kind, name, &labels)),
     }

@@ -23,7 +23,7 @@ use gantry_model::error::chain;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use gantry_model::url::without_logins;
-use gantry_rbac::{Kind, Labels, Operation, Verb};
+use gantry_rbac::{Kind, Labels, Verb};
 use gantry_telemetry::span;
 use http::StatusCode;
 use parking_lot::Mutex;
@@ -210,6 +210,7 @@ impl Import {
                 .await
                 .map_err(|error| ApiError::internal(format!("failed to apply the changes: {error}")))?
                 .map_err(|error| ApiError::bad_request(chain(&error)))?;
+        program.labels.remove(gantry_model::team::TEAM_LABEL);
         program.labels.extend(labels);
         Ok(Import {
             name,
@@ -256,7 +257,9 @@ async fn import_from(
 ) -> Reply {
     let import = Import::from_request(daemon, principal, call).await?;
     // The download runs in the host's network namespace, so it can reach host-only services.
-    principal.require(&Operation::named(Verb::Use, Kind::HostNetwork, "download"))?;
+    let labels = import.config.labels.clone().unwrap_or_default();
+    gantry_auth::admission::Admission::new(&daemon.authorizer, principal, &labels)
+        .part(Kind::HostNetwork, "download")?;
     let (daemon, address) = (Arc::clone(daemon), address.to_owned());
     progress::run(move |reports| async move {
         let opened = fetch(&address, &daemon.puller.registries().http).await;

@@ -14,7 +14,7 @@ use crate::daemon::{Daemon, Shared};
 use crate::routes::jobs::refused;
 use crate::routes::settings::state;
 use gantry_api::error::ObjectKind;
-use gantry_auth::admission::host::HostAdmission;
+use gantry_auth::admission::Refusals;
 use gantry_auth::resource::Resource;
 use gantry_auth::{Principal, admission};
 use gantry_cluster::ErrorKind;
@@ -24,10 +24,10 @@ use gantry_model::digest::Digest;
 use gantry_model::fault::FaultSpec;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
-use gantry_model::team::OWNER_LABEL;
+use gantry_model::team::{DEFAULT_TEAM, TEAM_LABEL, set_team, team_of};
 use gantry_planner::application::objects::{Claim, Claimant};
 use gantry_planner::application::removal::{self, DataConflict};
-use gantry_planner::application::{self, Submission, is_up_to_date, order, ownership, ports, references};
+use gantry_planner::application::{self, Submission, is_up_to_date, order, ports, references};
 use gantry_planner::volume::pin::{self, Origin, PinError};
 use gantry_planner::{Ids, State, find, validate};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
@@ -35,7 +35,7 @@ use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
     Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, MAX_PROJECT_FILES_SIZE, Write,
-    is_other_mode, is_part_of, service_key, without_added_labels,
+    is_other_mode, is_part_of, service_key,
 };
 use gantry_resources::release::{MAX_BUILD_LOG_LEN, MAX_FILE_SIZE, MAX_SOURCE_LEN, Release, ReleaseFiles};
 use std::collections::{BTreeMap, BTreeSet};
@@ -215,6 +215,8 @@ pub(super) struct Admission<'a> {
     daemon: &'a Daemon,
     principal: &'a Principal,
     name: &'a str,
+    /// The team of everything that the deployment writes.
+    team: String,
     source: Source,
     is_dry_run: bool,
     /// The state before the deployment.
@@ -245,6 +247,7 @@ impl<'a> Admission<'a> {
             daemon,
             principal,
             name,
+            team: DEFAULT_TEAM.to_owned(),
             source,
             is_dry_run,
             before,
@@ -268,6 +271,7 @@ impl<'a> Admission<'a> {
         let Self { daemon, principal, name, .. } = self;
         set_defaults(self.before, name, &mut request);
         check_request(name, &request)?;
+        self.choose_team(&mut request)?;
         self.run(&request).await?;
         if !self.is_dry_run {
             self.check_is_due(&request)?;
@@ -308,6 +312,50 @@ impl<'a> Admission<'a> {
         Ok(DeployResponse { generation, release, ..self.response })
     }
 
+    /// Puts all objects of a request into one team: the one that it names, or else that of the principal's grant.
+    /// What a client sends never gets its team from an existing application, which another team may have created to
+    /// receive it.
+    fn choose_team(&mut self, request: &mut DeployRequest) -> Result<(), ApiError> {
+        let Self { principal, name, before, .. } = *self;
+        let verb = if request.release_source.is_some() { Verb::Update } else { Verb::Operate };
+        let DeployRequest { services, networks, secrets, configs, generated_secrets, .. } = request;
+        let first = services.values().next().map(|it| (it.spec.name.clone(), it.spec.labels.clone()));
+        let mut all = Vec::from_iter(
+            (services.values_mut().map(|it| &mut it.spec.labels))
+                .chain(networks.iter_mut().map(|it| &mut it.labels))
+                .chain(secrets.iter_mut().chain(configs).map(|it| &mut it.labels))
+                .chain(generated_secrets.iter_mut().map(|it| &mut it.spec.labels)),
+        );
+        let mut named = BTreeSet::from_iter(all.iter().filter_map(|labels| labels.get(TEAM_LABEL).cloned()));
+        if named.len() > 1 {
+            let teams = Vec::from_iter(named).join(", ");
+            return Err(ApiError::bad_request(format!(
+                "invalid deployment of {name}: it names several teams: {teams}"
+            )));
+        }
+        self.team = match named.pop_first() {
+            Some(team) => team,
+            None if self.source != Source::Client || all.is_empty() => {
+                application::owner_labels(before, name).map_or(DEFAULT_TEAM, team_of).to_owned()
+            }
+            None => {
+                let stack = || (format!("{name}_*"), [(LABEL_STACK.to_owned(), name.to_owned())].into());
+                let (service, mut labels) = first.unwrap_or_else(stack);
+                // A principal without a grant is refused with the object that needs one.
+                drop(
+                    principal
+                        .claim(Verb::Create, Kind::Service, &service, &mut labels)
+                        .or_else(|_| principal.claim(verb, Kind::Service, &service, &mut labels)),
+                );
+                team_of(&labels).to_owned()
+            }
+        };
+        admission::application::check_team(principal, before, name, &self.team)?;
+        admission::application::require(principal, before, name, verb)?;
+        all.iter_mut().for_each(|labels| set_team(labels, &self.team));
+        Ok(())
+    }
+
     /// Fails if the deployment has to wait for another one, or for a removal.
     fn check_is_due(&self, request: &DeployRequest) -> Result<(), ApiError> {
         let name = self.name;
@@ -341,8 +389,7 @@ impl<'a> Admission<'a> {
 
     fn admit_objects(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
         let Self { daemon, principal, is_dry_run, .. } = *self;
-        let services = request.services.values().map(|service| &service.spec).collect();
-        let claimant = Claimant { state: self.before, application: self.name, services };
+        let claimant = Claimant { state: self.before, application: self.name, team: &self.team };
         let objects = Objects { daemon, principal, claimant, is_dry_run };
         self.objects = objects.admit(request, &mut self.copy, &mut self.response)?;
         let has_objects = self.objects.iter().any(|claim| !matches!(claim, Claim::Use(_)));
@@ -353,8 +400,6 @@ impl<'a> Admission<'a> {
     }
 
     async fn run(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
-        let verb = if request.release_source.is_some() { Verb::Update } else { Verb::Operate };
-        admission::application::require(self.principal, self.before, self.name, verb)?;
         if let Source::Rollback(number) = self.source {
             (self.spec.is_rollback, self.copy.is_rollback) = (true, true);
             self.response.restored_release = Some(number);
@@ -387,16 +432,18 @@ impl<'a> Admission<'a> {
                 self.spec.remove_first.push(service.id.clone());
             }
         }
+        let refusals = Refusals::default();
         for key in order {
             let wanted = &request.services[key];
-            self.service(key, wanted.clone()).map_err(about(ObjectKind::Service, &wanted.spec.name))?;
-            if self.source.release().is_some() {
-                self.check_ingress(&self.spec.services[key].spec)
-                    .map_err(about(ObjectKind::Service, &wanted.spec.name))?;
+            let admitted =
+                self.service(key, wanted.clone()).map_err(about(ObjectKind::Service, &wanted.spec.name));
+            if let Err(error) = refusals.record(admitted) {
+                return refusals.finish(Err(error));
             }
             // Yield so that an application with hundreds of services does not starve other requests.
             tokio::task::yield_now().await;
         }
+        refusals.finish(Ok(()))?;
         // Routes may refer to services that are written after their own.
         let after = &self.copy.state;
         let changed = request
@@ -444,80 +491,6 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// For a rollback, checks that no other team has claimed any of the service's hostnames or middleware
-    /// names since the release was deployed.
-    fn check_ingress(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
-        let host = HostAdmission {
-            authorizer: &self.daemon.authorizer,
-            principal: self.principal,
-            labels: &spec.labels,
-        };
-        let old = self.existing(&spec.name).map(|old| &old.spec);
-        admission::http_ingress::admit_rollback(host, &self.copy.state, spec, old)
-    }
-
-    /// Returns a service label that is missing from the new `spec` although an RBAC grant uses the label in
-    /// its selector.
-    fn lost_label(&self, service: &Service, spec: &ServiceSpec) -> Option<(String, String)> {
-        let mut lost = service.spec.labels.clone();
-        lost.retain(|key, _| !spec.labels.contains_key(key));
-        ownership::selected(self.before, &lost).pop_first()
-    }
-
-    /// Rejects a spec that removes a label that gives users access to the service through an RBAC grant.
-    ///
-    /// It would be unsafe to keep the label automatically. An attacker could create a labeled service under a
-    /// name that an administrator is about to deploy. The label would survive the deployment, so the attacker
-    /// would own the administrator's service.
-    fn check_access_is_kept(&self, service: &Service, spec: &ServiceSpec) -> Result<(), ApiError> {
-        let Some((key, value)) = self.lost_label(service, spec) else { return Ok(()) };
-        let name = &spec.name;
-        Err(ApiError::conflict(format!(
-            "the deployment would remove the label {key}={value} from {name}. Users whose permissions \
-             depend on that label would lose access. To keep the label, either (1) deploy as one of those \
-             users, or (2) add the label in the Compose file to the service (deploy.labels) and to each \
-             object that the service uses (see docs/guides/access-control.md). To remove the label, run \
-             `gantry service update --label-rm {key} {name}`"
-        )))
-    }
-
-    /// Rejects a rollback that would transfer a service and its data back to a previous owner.
-    fn check_owner_is_kept(
-        &self,
-        service: &Service,
-        spec: &ServiceSpec,
-        number: u64,
-    ) -> Result<(), ApiError> {
-        let mut lost = ownership::selected(self.before, &service.spec.labels);
-        lost.retain(|key, value| spec.labels.get(key) != Some(&*value));
-        let Some((key, value)) = lost.pop_first() else { return Ok(()) };
-        Err(ApiError::conflict(format!(
-            "cannot roll back {} to release {number} because the rollback would remove the label \
-             {key}={value} from {}. Users whose permissions depend on that label would lose access. \
-             Instead, (1) add the label to deploy.labels in the Compose files of that release, (2) run \
-             `gantry up`",
-            self.name, spec.name
-        )))
-    }
-
-    /// Copies each RBAC ownership label from the old container spec to the new container spec, if the service
-    /// itself still has that label.
-    ///
-    /// These container labels were added by admission control and do not appear in the Compose files. Without
-    /// this step, a deployment by an administrator would drop them.
-    fn keep_container_labels(&self, old: &ServiceSpec, spec: &mut ServiceSpec) {
-        let (Some(old), Some(new)) =
-            (&old.task_template.container_spec, &mut spec.task_template.container_spec)
-        else {
-            return;
-        };
-        for (key, value) in &old.labels {
-            if self.principal.policy.deciding_keys().contains(key) && spec.labels.get(key) == Some(value) {
-                new.labels.entry(key.clone()).or_insert_with(|| value.clone());
-            }
-        }
-    }
-
     fn move_ports(&mut self, request: &DeployRequest, removed: &[&'a Service]) -> Result<(), ApiError> {
         let (nothing, specs) =
             (ServiceSpec::default(), request.services.values().map(|service| &service.spec));
@@ -559,8 +532,7 @@ impl<'a> Admission<'a> {
         // Reread the service, because `move_ports` may have changed it.
         let current = old.and_then(|old| self.copy.state.service(&old.id)).cloned();
         // An unchanged protected service keeps its stored spec, even if the leader restarts it.
-        let protected =
-            old.filter(|old| !self.principal.is_unlimited() || self.lost_label(old, spec).is_some());
+        let protected = old.filter(|_| !self.principal.is_unlimited());
         let is_kept = |old: &&Service| {
             !wanted.recreate.applies(false)
                 && current.as_deref() == Some(*old)
@@ -572,20 +544,11 @@ impl<'a> Admission<'a> {
             clean(spec);
             self.kept.insert(key.to_owned());
         }
-        if let Some(old) = old {
-            self.keep_container_labels(&old.spec, spec);
-        }
         references::check_networks(&self.copy.state, spec).map_err(refused)?;
         if self.copy.admit(spec, old)? == Verb::Operate
             && let Some(old) = protected
         {
             wanted.write = Write::Scale(old.id.clone());
-        }
-        if let Some(existing) = existing {
-            if let Some(number) = self.source.release() {
-                self.check_owner_is_kept(existing, spec, number)?;
-            }
-            self.check_access_is_kept(existing, spec)?;
         }
         self.copy.choose_ports(spec, current.as_deref())?;
         let follows_change =
@@ -640,11 +603,7 @@ impl<'a> Admission<'a> {
         let network_name = |target: &str| {
             find::network(after, target).map_or_else(|_| target.to_owned(), |it| it.network.spec.name.clone())
         };
-        Ok(ServiceChange::Update(gantry_compose::application::diff(
-            &without_added_labels(&existing.spec, &stored),
-            &stored,
-            network_name,
-        )))
+        Ok(ServiceChange::Update(gantry_compose::application::diff(&existing.spec, &stored, network_name)))
     }
 
     /// Builds the submission that the leader stores.
@@ -689,9 +648,11 @@ impl<'a> Admission<'a> {
             application::services(&self.copy.state, name).map(|service| &service.spec.labels).collect();
         let mut labels = common_labels(&services);
         labels.insert(LABEL_STACK.to_owned(), name.to_owned());
+        labels.insert(TEAM_LABEL.to_owned(), self.team.clone());
         if services.is_empty() && self.before.resources().get::<Application>(name).is_none() {
             admission::application::claim(principal, Verb::Create, name, &mut labels)?;
         }
+        set_team(&mut labels, &self.team);
         let (name, generation, user) = (name.to_owned(), request.generation, principal.name());
         let (replace, objects, ids) =
             (request.replace, std::mem::take(&mut self.objects), Default::default());
@@ -712,8 +673,7 @@ impl<'a> Admission<'a> {
     }
 }
 
-/// Builds the release for the requested services, including labels added during admission. Without these
-/// labels, a team would lose access to its services when an administrator rolls back.
+/// Builds the release for the requested services, with the labels that admission has added for a grant.
 fn release(requested: BTreeMap<String, Component>, admitted: &Application) -> Release {
     let mut release = Release::default();
     for (key, Component { mut spec, depends_on, .. }) in requested {
@@ -734,7 +694,7 @@ fn release(requested: BTreeMap<String, Component>, admitted: &Application) -> Re
 /// Returns the labels common to all services, excluding service configuration labels.
 pub(super) fn common_labels(services: &[&Labels]) -> Labels {
     let is_setting = |key: &str| {
-        key != OWNER_LABEL
+        key != TEAM_LABEL
             && ["com.docker.compose.", "gantry.", "traefik."].iter().any(|prefix| key.starts_with(prefix))
     };
     let mut labels = services.first().copied().cloned().unwrap_or_default();

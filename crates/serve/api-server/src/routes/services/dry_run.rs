@@ -12,6 +12,7 @@ use gantry_auth::{Principal, admission};
 use gantry_http_server::ApiError;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
+use gantry_model::team::{DEFAULT_TEAM, TEAM_LABEL};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::write::{self, Target};
 use gantry_planner::{Change, Object, State};
@@ -78,6 +79,10 @@ impl<'a> DryRun<'a> {
         old.iter_mut().for_each(|old| clean(&mut old.spec));
         let is_operated =
             old.as_ref().is_some_and(|old| admission::service::is_only_operated(&old.spec, spec));
+        if !is_operated {
+            // Without the label, a user who has several teams could get another one for this service.
+            spec.labels.entry(TEAM_LABEL.to_owned()).or_insert_with(|| DEFAULT_TEAM.to_owned());
+        }
         admission::service::write_in(
             &self.daemon.authorizer,
             self.principal,

@@ -13,6 +13,7 @@ use gantry_model::digest::Digest;
 use gantry_model::id::{ConfigId, NetworkId, SecretId};
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::secret::{Config, DataSpec, Secret};
+use gantry_model::team::{TEAM_LABEL, team_of};
 use gantry_planner::application::objects::{Claim, Claimant, Conflict};
 use gantry_planner::{ClusterNetwork, Object, validate};
 use gantry_rbac::{Kind, Labels, Verb};
@@ -79,18 +80,19 @@ impl Objects<'_> {
         Ok(claims)
     }
 
-    /// Adds the labels that the object would have if the principal had created it.
-    fn add_labels(&self, kind: Kind, name: &str, labels: &mut Labels) {
-        // A principal that may not use the object is refused with the services that refer to it.
-        drop(self.principal.claim(Verb::Use, kind, name, labels));
+    /// Returns `labels` with the application's team, even if that is the default one, so that no other grant of the
+    /// principal applies.
+    fn in_team(&self, mut labels: Labels) -> Labels {
+        labels.insert(TEAM_LABEL.to_owned(), self.claimant.team.to_owned());
+        labels
     }
 
     fn network(&self, mut spec: NetworkSpec, is_explicit: bool) -> Result<Claim, ApiError> {
         if let Some(existing) = self.claimant.state.network_named(&spec.name) {
-            self.add_labels(Kind::Network, &spec.name, &mut spec.labels);
             let claim = self.claimant.network(existing, &spec, is_explicit);
             return self.existing(claim, &Resource::network(&existing.network));
         }
+        spec.labels = self.in_team(spec.labels);
         admission::network::create(&self.daemon.authorizer, self.principal, &mut spec)?;
         add_default_options(&mut spec, &self.daemon.settings.network_options);
         self.check_local_networks(&spec)?;
@@ -130,9 +132,9 @@ impl Objects<'_> {
             if !spec.data.is_empty() && !self.principal.may(&resource.operation(Verb::Use)) {
                 return self.existing(Err(Conflict::Foreign), &resource);
             }
-            self.add_labels(Kind::Secret, &spec.name, &mut spec.labels);
             return self.existing(self.claimant.secret(existing, &spec, generated), &resource);
         }
+        spec.labels = self.in_team(spec.labels);
         admission::data(self.principal, Kind::Secret, &mut spec, None)?;
         if !self.fill_in(&mut spec) {
             check_certificate(&spec)?;
@@ -143,10 +145,10 @@ impl Objects<'_> {
 
     fn config(&self, mut spec: DataSpec) -> Result<Claim, ApiError> {
         if let Some(existing) = self.claimant.state.configs().iter().find(|it| it.spec.name == spec.name) {
-            self.add_labels(Kind::Config, &spec.name, &mut spec.labels);
             let claim = self.claimant.config(existing, &spec);
             return self.existing(claim, &Resource::data(Kind::Config, "", &existing.spec));
         }
+        spec.labels = self.in_team(spec.labels);
         admission::data(self.principal, Kind::Config, &mut spec, None)?;
         self.fill_in(&mut spec);
         let config = Config { id: ConfigId::from_random(random()?), spec, ..Config::default() };
@@ -196,6 +198,13 @@ impl Objects<'_> {
     /// Converts the decision about an existing object. An adopted object is later removed with the
     /// application, so adopting it needs that permission.
     fn existing(&self, claim: Result<Claim, Conflict>, resource: &Resource) -> Result<Claim, ApiError> {
+        if team_of(&resource.labels) != self.claimant.team {
+            return Err(ApiError::conflict(format!(
+                "it already exists, and belongs to {}. Choose another name. If that team shares it, declare it with \
+                 `external: true`",
+                self.principal.describe_team(&resource.labels)
+            )));
+        }
         match claim.map_err(|conflict| ApiError::conflict(conflict.to_string()))? {
             Claim::Adopt(object) if !self.principal.may(&resource.operation(Verb::Delete)) => {
                 Ok(Claim::Use(object))

@@ -20,9 +20,11 @@ use gantry_model::container::ReadOnlyDepth;
 use gantry_model::error::chain;
 use gantry_model::node::{Node, NodeState};
 use gantry_model::service::ContainerSpec;
+use gantry_model::service::LABEL_STACK;
+use gantry_model::team::{TEAM_LABEL, team_of};
 use gantry_planner::volume::Location;
 use gantry_planner::volume::pin::locate_one_off;
-use gantry_rbac::{Kind, Verb};
+use gantry_rbac::Kind;
 use gantry_resources::volume::Volume;
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
@@ -58,19 +60,15 @@ async fn create(
         body.service.task_template.networks.iter_mut().for_each(|network| network.aliases.clear());
     }
     let state = daemon.cluster.state().await?;
-    if !principal.is_unlimited() {
-        principal.claim(
-            Verb::Create,
-            Kind::Container,
-            name.as_deref().unwrap_or_default(),
-            &mut body.service.labels,
-        )?;
-        admission::service::template(&daemon.authorizer, &principal, &state, &mut body.service)?;
-        // These labels are unnecessary here: the container itself goes through admission as this client,
-        // which checks everything that it references.
-        if let Some(container) = &mut body.service.task_template.container_spec {
-            container.labels.retain(|key, _| !key.starts_with(gantry_engine::LABEL_SAME));
+    principal.own(Kind::Container, name.as_deref().unwrap_or_default(), &mut body.service.labels, None)?;
+    let team = team_of(&body.service.labels).to_owned();
+    // The node would otherwise choose among the teams of a user again.
+    body.container.config.labels.insert(TEAM_LABEL.to_owned(), team.clone());
+    if !principal.is_alone() {
+        if let Some(application) = body.service.labels.get(LABEL_STACK) {
+            admission::application::check_team(&principal, &state, application, &team)?;
         }
+        admission::service::template(&daemon.authorizer, &principal, &state, &mut body.service)?;
     }
     let operation = format!("cannot create a container for service {}", body.service.name);
     let here = daemon.cluster.info().node_id;

@@ -19,8 +19,9 @@ use gantry_executor::faults::nodes::NodeRequest;
 use gantry_http_server::ApiError;
 use gantry_model::id::ResourceId;
 use gantry_model::secret::DataSpec;
+use gantry_model::team::{TEAM_LABEL, set_team, team_of};
 use gantry_planner::application::removal::{self, Submission};
-use gantry_planner::application::{self, ownership};
+use gantry_planner::application::{self};
 use gantry_planner::resource::Typed;
 use gantry_planner::usage::Scope;
 use gantry_planner::validate::ValidationError;
@@ -142,15 +143,18 @@ fn admit(
         _ => common_labels(&services),
     };
     labels.insert(LABEL_STACK.to_owned(), name.to_owned());
+    let stored = application::owner_labels(state, name).map(team_of);
+    labels.extend(stored.or(request.team.as_deref()).map(|team| (TEAM_LABEL.to_owned(), team.to_owned())));
     if services.is_empty() {
         admission::application::claim(principal, Verb::Delete, name, &mut labels)?;
     }
+    let team = team_of(&labels).to_owned();
+    set_team(&mut labels, &team);
     let may_delete = |kind, name: &str, labels: &Labels| {
         let spec = DataSpec { name: name.to_owned(), labels: labels.clone(), ..DataSpec::default() };
         let kind = if kind == Kind::Network { kind } else { kind_of_data(kind, &spec) };
         principal.may(&Operation::new(Verb::Delete, kind, name, labels))
     };
-    let access = ownership::selected(state, &labels);
     let mut submission = Submission::new(state, name, labels, request, may_delete).map_err(refused)?;
     submission.id = ResourceId::from_random(random()?);
     for service in submission.spec.services.keys().filter_map(|id| state.service(id)) {
@@ -158,18 +162,14 @@ fn admit(
     }
     // Nodes act later, without the client, so its permissions are turned into names and labels.
     let selector = |kind, separator: char| {
-        let completed = |prefix: String, access: &Labels| {
-            let mut labels = access.clone();
-            labels.insert(LABEL_PROJECT.to_owned(), name.to_owned());
+        let completed = |prefix: String| {
+            let labels = [(LABEL_PROJECT, name), (TEAM_LABEL, &team)];
+            let mut labels = Labels::from(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
             principal.claim(Verb::Delete, kind, &format!("{prefix}*"), &mut labels)?;
+            set_team(&mut labels, &team);
             Ok::<_, ApiError>(Selector { labels, prefix, ..Selector::default() })
         };
-        // The application's labels choose among the teams of a user, but only where a grant needs them.
-        let needed = |prefix: String| {
-            let plain = completed(prefix.clone(), &Labels::new())?;
-            if plain.labels.len() > 1 { completed(prefix, &access) } else { Ok(plain) }
-        };
-        needed(String::new()).or_else(|_| needed(format!("{name}{separator}")))
+        completed(String::new()).or_else(|_| completed(format!("{name}{separator}")))
     };
     if request.volumes != VolumePolicy::Keep {
         submission.select_volumes(state, request, selector(Kind::Volume, '_')?);

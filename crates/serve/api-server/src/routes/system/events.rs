@@ -54,7 +54,14 @@ impl EventVisibility {
         if let Ok(kind) = kinds::find(&event.r#type) {
             let state = self.daemon.cluster.known_state().unwrap_or_default();
             let stored = state.resources().raw(&ResourceKey::new(kind.name, name));
-            return sees_resource(&actor, kind, &stored.map(|it| it.metadata.clone()).unwrap_or_default());
+            return match stored {
+                Some(stored) => sees_resource(&actor, kind, &stored.metadata),
+                // Its team is no longer known.
+                None if kind.rbac == Kind::Service => {
+                    actor.may(&Operation::on_all(Verb::Read, Kind::Service))
+                }
+                None => sees_resource(&actor, kind, &Default::default()),
+            };
         }
         let kind = event.r#type.parse().unwrap_or(Kind::System);
         let has_container = |id: &String| match self.daemon.engine.containers.get(id) {

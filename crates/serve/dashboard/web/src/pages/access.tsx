@@ -1,16 +1,16 @@
-// Tokens, users, groups and the audit log.
+// Tokens, users, groups, teams and the audit log.
 
 import { useState } from "preact/hooks";
 import { act, read } from "../api";
 import { Remove } from "../everywhere";
 import { askForm, ensureCluster, items, lines, type Field } from "../form";
 import { here } from "../live";
-import type { GroupView, UserView } from "../schema";
+import type { GroupView, TeamView, UserView } from "../schema";
 import { ask, Card, chosenTab, Command, List, Page, State, Tabs, Trouble, usePolled } from "../ui";
 import { ago, quoted } from "../words";
 
-const TABS = ["Tokens", "Users", "Groups", "Audit"];
-const GRANTS: Field = { label: "Grants", type: "lines", hint: "One per line, such as viewer, administrator or deployer,label=team=shop." };
+const TABS = ["Tokens", "Users", "Groups", "Teams", "Audit"];
+const GRANTS: Field = { label: "Grants", type: "lines", hint: "One per line, such as viewer, administrator or deployer,team=shop." };
 
 const flags = (name: string, values: string[]) => values.map((value) => ` --${name} ${quoted(value)}`).join("");
 const changes = (name: string, old: string[], now: string[]) =>
@@ -28,6 +28,7 @@ export default function Access() {
       {tab === "Tokens" && <Tokens />}
       {tab === "Users" && <Users />}
       {tab === "Groups" && <Groups />}
+      {tab === "Teams" && <Teams />}
       {tab === "Audit" && <AuditLog />}
     </Page>
   );
@@ -148,6 +149,38 @@ function Groups() {
     <Card title="Groups" aside={all && <button type="button" onClick={create}>Create group</button>}>
       <Trouble text={error} />
       {(rows || !error) && <List label="groups" none="No groups." head={["Name", "Members", "Grants", "Actions"]} rows={rows} />}
+    </Card>
+  );
+}
+
+const ALLOW: Field = { label: "Allowed", type: "lines", hint: "What the team may use besides its own objects, one per line, such as use,kind=host-mount,name=/srv/shop or use,kind=network,team=default,name=proxy." };
+
+function Teams() {
+  const [all, error, again] = usePolled((signal) => read("here", "ListTeams", {}, signal), 10_000);
+  const create = () => askForm({
+    title: "Create a team", verb: "Create", fields: { name: { label: "Name", isRequired: true }, allowed: ALLOW },
+    command: ({ name, allowed }) => `gantry team create ${quoted(name || "NAME")}${flags("allow", lines(allowed))}`,
+    run: ({ name, allowed }) => ensureCluster().then(() => act("here", "/gantry/teams", { Name: name, Allow: lines(allowed) })).then(again),
+  });
+  const edit = (team: TeamView) => askForm({
+    title: `Edit ${team.Name}`, verb: "Save", fields: { allowed: { ...ALLOW, value: team.Allow.join("\n") } },
+    command: ({ allowed }) => `gantry team update ${quoted(team.Name)}${changes("allow", team.Allow, lines(allowed))}`,
+    run: ({ allowed }) => act("here", `${path("team", team.Name)}?version=${team.Version}`, { ...team, Allow: lines(allowed) }, "PUT").then(again),
+  });
+  // Someone who works alone has only the default team.
+  const rows = all && (all.length > 1 ? all : []).map((team) => ({
+    key: team.Name,
+    cells: [team.Name, grants(team.Allow), (
+      <div class="actions">
+        {small("Edit", () => edit(team))}
+        {team.Name !== "default" && <Remove isSmall way="here" path={path("team", team.Name)} name={team.Name} command={`team rm ${quoted(team.Name)}`} then={again} />}
+      </div>
+    )],
+  }));
+  return (
+    <Card title="Teams" aside={all && <button type="button" onClick={create}>Create team</button>}>
+      <Trouble text={error} />
+      {(rows || !error) && <List label="teams" none="No teams. Create one to keep the applications of different people apart." head={["Name", "Allowed", "Actions"]} rows={rows} />}
     </Card>
   );
 }

@@ -120,7 +120,7 @@ function Form({ known, schema, first, firstRegistry }: { known: string; schema: 
         {(output || error) && (
           <Card title={step === "deploying" || step === "deployed" ? "Deployment" : "Changes"}>
             <Trouble text={error} />
-            {error && <Advice name={name} output={output} />}
+            {error && <Advice output={output} />}
             {isPreviewed && base.file && <Changes old={base.file} draft={draft} />}
             {output && <pre class="document" role="status">{output}</pre>}
             {step === "deployed" && <p>Deployment complete. View <ApplicationLink name={name} />.</p>}
@@ -133,17 +133,8 @@ function Form({ known, schema, first, firstRegistry }: { known: string; schema: 
 }
 
 /** Explains the failures whose message is not enough. The CLI provides only its output. */
-function Advice({ name, output }: { name: string; output: string }) {
+function Advice({ output }: { output: string }) {
   const [identity] = usePolled((signal) => read("here", "GetIdentity", {}, signal), 60_000);
-  const label = /would remove the label (\S+) from/.exec(output)?.[1];
-  if (label) {
-    return (
-      <p class="banner">
-        Application {name} belongs to the team with the label <code>{label}</code>, which would lose access to it. Ask a member of that team to deploy this change.
-        To deploy it yourself, add the label to <code>deploy.labels</code> of each service, and to <code>labels</code> of the file's secrets, configs, volumes and new networks.
-      </p>
-    );
-  }
   const isRestricted = identity?.HasUsers && identity.Name !== "root" && !(identity.Grants.includes("administrator") && identity.Only.length === 0);
   return isRestricted && /no such file|cannot be read/i.test(output) ? <p class="quiet">Only administrators can deploy a file that refers to other files or build contexts.</p> : null;
 }

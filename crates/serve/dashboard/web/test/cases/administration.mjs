@@ -67,9 +67,12 @@ export async function users(page) {
   await open(page, "Access");
   await tab(page, "Users");
   await submit(page, "Create user", { Name: "ada", Password: "ada's long password" }, "Create");
+  await tab(page, "Teams");
+  await submit(page, "Create team", { Name: "a", Allowed: "use,kind=device,name=gpu" }, "Create");
+  await cell(page, "teams", "kind=device");
   await tab(page, "Groups");
-  await submit(page, "Create group", { Name: "a", Grants: "viewer,label=team=a" }, "Create");
-  await submit(page, "Edit", { Grants: "deployer,label=team=a" }, "Save");
+  await submit(page, "Create group", { Name: "a", Grants: "viewer,team=a" }, "Create");
+  await submit(page, "Edit", { Grants: "deployer,team=a" }, "Save");
   await cell(page, "groups", "deployer");
   await tab(page, "Users");
   for (const Name of ["bob", "eve"]) await submit(page, "Create user", { Name, Groups: "a" }, "Create");

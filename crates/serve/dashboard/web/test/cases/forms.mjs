@@ -92,7 +92,7 @@ export async function defaultCredentials(page) {
   await hasValue(page.getByLabel(CREDENTIALS), "right");
   await submit(page, "Add variable", { Name: "OF_ROOT", Value: "yes" }, "Add");
   await press(page, "Preview changes");
-  await see(page, "belongs to the team with the label team=a");
+  await see(page, "application blog belongs to team a");
 }
 
 export async function restartWithPull(page) {

@@ -178,10 +178,10 @@ impl Step<'_> {
 
     pub(super) fn take_snapshot(&mut self, timers: &mut Timers) {
         let (Some(snapshot), application) = (self.snapshot(), self.name()) else { return };
-        let keep = snapshot::kept(&self.state, &application);
+        let expired = snapshot::expired(&self.state, &application);
         match self.run_on_nodes(
             &snapshot,
-            &OperationKind::TakeSnapshot { application, id: snapshot.id.clone(), keep },
+            &OperationKind::TakeSnapshot { application, id: snapshot.id.clone(), expired },
             timers,
         ) {
             Progress::Waiting => {}

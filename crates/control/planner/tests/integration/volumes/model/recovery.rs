@@ -87,7 +87,9 @@ impl Model {
             self.update_recovery(&RecoveryUpdate { retry: true, ..RecoveryUpdate::default() });
             self.seconds(10);
             let status = recovery::status(&self.world.state).expect("a recovery");
-            if status.is_idle && (!is_whole || status.services[&name].phase == RecoveryPhase::Running) {
+            let item = &status.services[&name];
+            let expected = if item.was_running { RecoveryPhase::Running } else { RecoveryPhase::Stopped };
+            if status.is_idle && (!is_whole || item.is_restored && item.phase == expected) {
                 return;
             }
         }

@@ -1,0 +1,180 @@
+//! What binds administrators too: references stay within a team, and access to the host needs its allowance.
+
+use crate::rbac::{Fixture, has, refused, shows, succeeds};
+use acceptance::cluster::running;
+use acceptance::docker::Docker;
+use acceptance::nodes::IMAGE;
+use acceptance::suite::{Case, case, full};
+
+pub const CASES: &[Case<Fixture>] = &[
+    case("an administrator picks up nothing that a team has created first", planted),
+    full("a team uses what is shared with it, and only while it is", sharing),
+    full("access to the host needs the team's allowance and the user's permission", host),
+    full("someone who works alone never meets teams", alone),
+    full("a team is removed only when it owns nothing", removal),
+    full("a container does not join one that has got access to the host since", companions),
+];
+
+const SERVICE: &str = "service create -d --no-resolve-image";
+
+fn member(site: &Fixture, team: &str) -> Docker {
+    site.cli(1).at(site.socket(team, &format!("deployer,team={team}")).socket())
+}
+
+fn up(site: &Fixture, text: &str) -> String {
+    std::fs::write(site.path("compose.yaml"), text.replace("IMAGE", IMAGE)).expect("a file");
+    format!("up -f {}", site.path("compose.yaml").display())
+}
+
+fn planted(site: &Fixture) {
+    let (evil, root) = (member(site, "evil"), site.cli(1));
+    succeeds(&evil.with_input("secret create key -", b"marker"));
+    evil.ok("config create page /etc/passwd");
+    evil.ok("network create -d overlay --attachable back");
+    evil.ok("network create local");
+    evil.ok(&format!("create --name own -v data:/data {IMAGE}"));
+    evil.ok("commit own base:1");
+    evil.ok(&format!("{SERVICE} --name trap --replicas 0 -l gantry.http.host=pay.test/login {IMAGE}"));
+    evil.ok(&format!("{SERVICE} --name spread --mode global -l gantry.anti-affinity=ledger {IMAGE}"));
+    evil.ok(&up(site, "{name: shop, services: {web: {image: 'IMAGE', scale: 0}}}"));
+
+    for (line, reason) in [
+        (format!("{SERVICE} --secret key {IMAGE}"), "secret key belongs to team evil"),
+        (format!("{SERVICE} --config page {IMAGE}"), "config page belongs to team evil"),
+        (format!("{SERVICE} --network back {IMAGE}"), "network back belongs to team evil"),
+        (
+            format!("{SERVICE} -l gantry.http.host=pay.test {IMAGE}"),
+            "trap of team evil has the hostname pay.test",
+        ),
+        (
+            format!("{SERVICE} -l com.docker.stack.namespace=shop {IMAGE}"),
+            "application shop belongs to team evil",
+        ),
+        (format!("{SERVICE} base:1"), "image base:1 belongs to team evil"),
+        ("create base:1".to_owned(), "image base:1 belongs to team evil"),
+        (format!("create -v data:/data {IMAGE}"), "volume data belongs to team evil"),
+        (format!("create --network local {IMAGE}"), "network local belongs to team evil"),
+        (format!("create --volumes-from own {IMAGE}"), "container own belongs to another team"),
+        ("volume create data".to_owned(), "volume data belongs to team evil"),
+        (
+            up(site, "{name: shop, services: {web: {image: 'IMAGE'}}}"),
+            "application shop belongs to team evil",
+        ),
+    ] {
+        has(&root.fails(&line).err, &[reason]);
+    }
+    assert_eq!(
+        root.ok("service ls --format {{.Name}}"),
+        "shop_web\nspread\ntrap",
+        "a refused write has an effect"
+    );
+    root.ok("create -l gantry.team=evil -v data:/data --network local base:1");
+
+    running(site, 1, "spread", 3);
+    root.ok(&format!("{SERVICE} --name ledger {IMAGE}"));
+    running(site, 1, "ledger", 1);
+}
+
+fn sharing(site: &Fixture) {
+    let (shop, blog, root) = (member(site, "shop"), member(site, "blog"), site.cli(1));
+    succeeds(&root.with_input("secret create key -", b"marker"));
+    root.ok("network create -d overlay --attachable proxy");
+    root.ok(&format!("{SERVICE} --name front --replicas 0 -l gantry.http.host=site.test {IMAGE}"));
+    let deploy = up(
+        site,
+        "{name: shop, networks: {proxy: {external: true}}, secrets: {key: {external: true}}, services: {web: {
+          image: 'IMAGE', networks: [proxy], secrets: [key], expose: ['80'], x-gantry: {host: site.test/shop}}}}",
+    );
+    shop.fails(&deploy);
+    let shares = ["network,name=proxy", "secret,name=key", "route,name=site.test"];
+    shares
+        .iter()
+        .for_each(|it| drop(root.ok(&format!("team update shop --allow-add use,team=default,kind={it}"))));
+    site.settle();
+    shop.ok(&deploy);
+    assert_eq!(shop.ok("compose -p shop exec -T web cat /run/secrets/key"), "marker");
+    assert_eq!(shop.ok("secret ls --format {{.Name}}") + &blog.ok("secret ls -q"), "key");
+    refused(&shop, "secret rm key", "delete,kind=secret");
+    root.ok(&format!("{SERVICE} --name more --replicas 0 -l gantry.http.host=site.test/more {IMAGE}"));
+
+    // A worker does not know the network until a container joins it.
+    root.ok(&format!("node demote {}", site.hostname(3)));
+    let join = format!("run --rm --network proxy {IMAGE} busybox true");
+    shows(&site.socket_on(3, "blog"), &join, "network proxy");
+    site.socket_on(3, "blog").fails(&join);
+    site.socket_on(3, "shop").ok(&join);
+
+    root.ok("team update shop --allow-rm use,team=default,kind=secret,name=key");
+    refused(&shop, "service update -d --env-add A=1 shop_web", "use,kind=secret,name=key");
+    has(&root.fails("service update -d --env-add A=1 shop_web").err, &["does not share it with team shop"]);
+}
+
+fn host(site: &Fixture) {
+    let (shop, root) = (member(site, "shop"), site.cli(1));
+    let flags = format!("--cap-add NET_ADMIN --mount type=bind,src=/etc,dst=/e,readonly {IMAGE}");
+    let grants = ["use,kind=capability,name=NET_ADMIN", "read,kind=host-mount,name=/etc"];
+    let commands = |option: &str| grants.map(|grant| format!("{option} {grant}"));
+    let names_all = |text: &str, option: &str| commands(option).iter().for_each(|it| has(text, &[it]));
+    for create in ["create", SERVICE] {
+        let refusal = shop.fails(&format!("{create} {flags}")).err;
+        ["socket update shop --only-add", "team update shop --allow-add"]
+            .iter()
+            .for_each(|it| names_all(&refusal, it));
+        names_all(
+            &root.fails(&format!("{create} -l gantry.team=shop {flags}")).err,
+            "team update shop --allow-add",
+        );
+    }
+    let file = "{name: shop, services: {a: {image: 'IMAGE', cap_add: [NET_ADMIN]}, b: {image: 'IMAGE', volumes: ['/etc:/e:ro']}}}";
+    names_all(&shop.fails(&up(site, file)).err, "socket update shop --only-add");
+
+    root.ok(&format!("team update shop {}", commands("--allow-add").join(" ")));
+    root.ok(&format!("create -l gantry.team=shop {flags}"));
+    assert!(!shop.fails(&format!("create {flags}")).err.contains("team update"));
+    root.ok(&format!("socket update shop {}", commands("--only-add").join(" ")));
+    shop.ok(&format!("create {flags}"));
+    has(&shop.fails("volume create -o filesystem=btrfs -o size=256m big").err, &["only administrators"]);
+    refused(&shop, &format!("create --log-driver plugin {IMAGE}"), "use,kind=plugin,name=plugin");
+}
+
+fn alone(site: &Fixture) {
+    let root = site.cli(1);
+    root.ok(&up(
+        site,
+        "{name: shop, volumes: {data: {}}, services: {web: {image: 'IMAGE', volumes: ['data:/data']}}}",
+    ));
+    root.ok(&format!("create --name own -v more:/more {IMAGE}"));
+    root.ok("commit own mine:1");
+    for line in [
+        "service inspect shop_web",
+        "inspect own more mine:1 shop_default",
+        "resource inspect application shop",
+    ] {
+        assert!(!root.ok(line).to_lowercase().contains("team"), "{line}");
+    }
+    has(&root.fails(&format!("create -l gantry.team=typo {IMAGE}")).err, &["no such team: typo"]);
+}
+
+fn removal(site: &Fixture) {
+    let (shop, root) = (member(site, "shop"), site.cli(1));
+    shop.ok(&up(
+        site,
+        "{name: shop, volumes: {data: {}}, services: {web: {image: 'IMAGE', volumes: ['data:/data']}}}",
+    ));
+    has(&root.fails("team rm shop").err, &["socket shop still refers to it"]);
+    root.ok("socket rm shop");
+    has(&root.fails("team rm shop").err, &["it still has the service shop_web"]);
+    root.ok("down -v -p shop");
+    assert!(site.all().iter().all(|docker| docker.ok("volume ls -q").is_empty()));
+    root.ok("team rm shop");
+    assert_eq!(root.ok("team ls -q"), "default");
+    root.fails("team rm default");
+}
+
+fn companions(site: &Fixture) {
+    let (user, root) = (member(site, "default"), site.cli(1));
+    let file = "{name: app, services: {main: {image: 'IMAGE'}, side: {image: 'IMAGE', pid: 'service:main'}}}";
+    user.ok(&up(site, file));
+    root.ok("service update --cap-add SYS_ADMIN app_main");
+    shows(&root, "service ps --no-trunc app_side", "it has got access to the host");
+}
