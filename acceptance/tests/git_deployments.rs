@@ -423,7 +423,7 @@ fn permissions(it: &Fixture) {
     assert!(refusal.status == 403 && refusal.body.contains("update"), "{refusal:?}");
     bob.ok(&add);
     assert_eq!(bob.ok("git ls -q"), "shop");
-    assert_eq!(root.ok("service inspect -f {{.Spec.Labels.team}} shop_web"), "b");
+    assert_eq!(root.inspect("shop_web")["Spec"]["Labels"]["gantry.team"], "b");
     assert!(root.ok("audit --user bob").contains("/shop/deploy"), "{}", root.ok("audit --user bob"));
     script.ok("git redeploy shop");
     let user = || root.ok("resource inspect -f {{.Spec.User}} git-repository shop");

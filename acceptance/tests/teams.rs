@@ -79,7 +79,7 @@ fn quotas(nodes: &Nodes) {
         "service ps --no-trunc once",
         &["quota of shop exceeded: cpu limit is 1, with 0.5 requested and 1 in use"],
     );
-    has(&docker.fails(&create("third", own)).err, &["services limit is 2, and the owner already has 2"]);
+    has(&docker.fails(&create("third", own)).err, &["services limit is 2, and the team already has 2"]);
 
     has(
         &nodes.gantry(1, &["quota", "update", "shop", "--cpu", "0.5"]).err,
@@ -98,9 +98,10 @@ fn quotas(nodes: &Nodes) {
 fn applications(nodes: &Nodes) {
     let file = nodes.path("teams.yaml");
     let limits = "resources: {limits: {memory: 64m}}";
-    let service =
-        format!("{{image: '{IMAGE}', x-gantry: {{owner: wiki}}, deploy: {{replicas: 2, {limits}}}}}");
-    std::fs::write(&file, format!("name: wiki\nservices:\n  web: {service}\n")).expect("a Compose file");
+    let service = format!("{{image: '{IMAGE}', deploy: {{replicas: 2, {limits}}}}}");
+    std::fs::write(&file, format!("name: wiki\nx-gantry: {{team: wiki}}\nservices:\n  web: {service}\n"))
+        .expect("a Compose file");
+    nodes.cli(1).ok("team create wiki");
     nodes.cli(1).ok("quota create wiki --memory 100m");
     let refusal = nodes.cli(1).fails(&format!("compose -f {} up -d", file.display())).err;
     has(

@@ -55,12 +55,12 @@ fn install(it: &Fixture) {
     commit_templates(it);
     let added = cli.try_run(["catalog", "add", "team", &it.url]);
     assert_eq!((added.code, added.out.trim_end()), (0, "team/greedy\nteam/hello"));
-    assert!(added.err.contains("\"greedy\" fails to load") && !added.err.contains("hello"), "{added:?}");
+    assert!(!added.err.contains("hello"), "{added:?}");
     assert!(cli.ok("catalog show team/hello").contains("(generated)"));
     for (line, expected) in [
         ("team/hello app", "GREETING is required"),
         ("team/hello app -s GREETING=Hi -s PORT=http", "PORT: expected a port"),
-        ("team/greedy app -s GREETING=Hi", "services.web.volumes"),
+        ("team/greedy app -s GREETING=Hi", "permission denied: a template may not use the host"),
     ] {
         let error = cli.fails(&format!("catalog install {line}")).err;
         assert!(error.contains(expected), "{line}: {error}");

@@ -141,7 +141,9 @@ fn gitea(it: &Fixture) {
     gitea.call(&gitea.reader, "POST", "repos/ada/shop/pulls", &request);
     let preview = it.await_state(&greedy, "failed");
     assert!(
-        preview["Log"].as_str().is_some_and(|log| log.contains("secrets.database.external")),
+        preview["Log"]
+            .as_str()
+            .is_some_and(|log| log.contains("a pull request from a fork may not use the secret")),
         "{preview}"
     );
     assert_eq!(it.services(), "shop_web");

@@ -289,6 +289,7 @@ fn host(site: &Fixture) {
     private.set_nonblocking(true).expect("a mode");
     assert!(private.accept().is_err(), "nobody has connected");
     private.set_nonblocking(false).expect("a mode");
+    site.cli(1).ok(&format!("team update a --allow-add {PERMISSION}"));
     site.cli(1).ok(&format!("socket update a --only-add {PERMISSION}"));
     site.settle();
     let server = std::thread::spawn(move || {

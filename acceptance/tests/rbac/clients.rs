@@ -59,6 +59,7 @@ fn traefik(site: &Fixture) {
     let (root, socket) = (site.docker(1), site.socket("proxy", "read,team=a"));
     let flags = "--entrypoints.web.address=:80 --providers.docker.endpoint=unix:///api/docker.sock \
                  --providers.providersThrottleDuration=10ms --log.level=DEBUG";
+    site.create_teams("team=b");
     import_program(root, "traefik", &tree.join("bin/traefik"), &format!("exec /program {flags}"));
     let dir = socket.socket().parent().expect("a folder").display();
     let run = |name: &str, team: &str| {
@@ -400,7 +401,12 @@ fn name_scope(site: &Fixture) {
     let client = |name: &str, names: &str| {
         root.at(site.socket(name, &format!("deployer,{names} read,use,create,kind=image")).socket())
     };
-    refused(&client("narrow", "name=blog_web,name=blog_default"), &up, "read,kind=service,name=blog_*");
+    refused(
+        &client("narrow", "name=blog_web,name=blog_default,name=blog-*"),
+        &up,
+        "read,kind=service,name=blog_*",
+    );
+    refused(&client("services", "name=blog_*"), &up, "create,kind=container,name=blog-web");
     assert_eq!(root.ok("resource ls -q application"), "");
     let deployer = client("wide", "name=blog_*,name=blog-*");
     deployer.ok(&up);

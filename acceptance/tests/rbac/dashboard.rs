@@ -33,7 +33,9 @@ otto:$2b$05$TfxnrIatcOaumwlwEeQn9u.LomZ392I.m.038r5J/60SYLAWgC4ie
 const WHOAMI: &str = "/api/here/gantry/whoami";
 
 fn the_dashboard_acts_as_its_user_on_every_node(site: &Fixture) {
+    site.create_teams("team=b");
     let token = site.token("paula", "operator,team=a");
+    site.settle();
     for team in ["a", "b"] {
         site.docker(2).ok(&format!("create --name of-{team} --label gantry.team={team} {IMAGE}"));
     }
@@ -112,6 +114,7 @@ impl LiveStream {
 }
 
 fn the_dashboard_shows_live_what_may_be_read_now(site: &Fixture) {
+    site.create_teams("team=b");
     site.token("paula", "viewer,team=a");
     let [_, other] = ["a", "b"].map(|team| {
         site.docker(1).ok(&format!(
@@ -127,7 +130,6 @@ fn the_dashboard_shows_live_what_may_be_read_now(site: &Fixture) {
     let first = live.next().expect("a picture");
     has(&first, &["of-a", r#""User":"paula""#, "read,kind=system"]);
     assert!(!first.contains(&other), "{first}");
-    site.create_teams("team=b");
     site.cli(1).ok("user update paula --grant-add viewer,team=b");
     live.until("of-b");
     site.cli(1).ok("user update paula --grant-rm viewer,team=b");

@@ -1,4 +1,4 @@
-//! Verifies every cell of the permission matrix in docs/guides/access-control.md by sending a real request as
+//! Verifies every cell of the permission matrix in docs/reference/permissions.md by sending a real request as
 //! each role, and as a user who lacks only that permission. Most authorized requests are designed to fail
 //! later, so their target survives.
 
@@ -101,7 +101,7 @@ use host-network POST /containers/create?name=box {"Image":"sample:1","HostConfi
 
 /// Returns the non-empty cells as verb, kind and the least privileged role with that permission.
 fn table() -> Vec<[&'static str; 3]> {
-    let lines = include_str!("../../../docs/guides/access-control.md")
+    let lines = include_str!("../../../docs/reference/permissions.md")
         .lines()
         .skip_while(|line| !line.starts_with("| Kind | read |"));
     let rows: Vec<Vec<&str>> = lines
@@ -111,7 +111,8 @@ fn table() -> Vec<[&'static str; 3]> {
     let cells = rows[2..]
         .iter()
         .flat_map(|row| rows[0].iter().zip(row).map(|(verb, role)| [*verb, row[1].trim_matches('`'), *role]));
-    cells.filter(|[.., role]| ROLES.contains(role)).collect()
+    // A route needs the permission only if another team shares it, which `teams::sharing` tests.
+    cells.filter(|[_, kind, role]| ROLES.contains(role) && *kind != "route").collect()
 }
 
 /// Creates any missing objects that the requests refer to.

@@ -5,11 +5,13 @@ use acceptance::cluster::running;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
+use serde_json::{Value, json};
 
 pub const CASES: &[Case<Fixture>] = &[
     case("an administrator picks up nothing that a team has created first", planted),
     full("a team uses what is shared with it, and only while it is", sharing),
     full("access to the host needs the team's allowance and the user's permission", host),
+    full("a template gets nothing outside its application, even from an administrator", template),
     full("someone who works alone never meets teams", alone),
     full("a team is removed only when it owns nothing", removal),
     full("a container does not join one that has got access to the host since", companions),
@@ -91,6 +93,8 @@ fn sharing(site: &Fixture) {
         .iter()
         .for_each(|it| drop(root.ok(&format!("team update shop --allow-add use,team=default,kind={it}"))));
     site.settle();
+    let creator = site.socket("creator", "create,read,kind=service,team=shop use,kind=image");
+    refused(&creator, &format!("{SERVICE} -l gantry.http.host=site.test/x {IMAGE}"), "use,kind=route");
     shop.ok(&deploy);
     assert_eq!(shop.ok("compose -p shop exec -T web cat /run/secrets/key"), "marker");
     assert_eq!(shop.ok("secret ls --format {{.Name}}") + &blog.ok("secret ls -q"), "key");
@@ -137,6 +141,50 @@ fn host(site: &Fixture) {
     refused(&shop, &format!("create --log-driver plugin {IMAGE}"), "use,kind=plugin,name=plugin");
 }
 
+fn template(site: &Fixture) {
+    let root = site.cli(1);
+    succeeds(&root.with_input("secret create key -", b"marker"));
+    root.ok("network create -d overlay other");
+    let socket = site.socket("reader", "read");
+    let socket = socket.socket().parent().expect("a directory").display();
+    let mount = |source: &str, options: Value| {
+        let kind = if source.starts_with('/') { "bind" } else { "volume" };
+        json!({"Mounts": [{"Type": kind, "Source": source, "Target": "/m", "ReadOnly": true, "VolumeOptions": options}]})
+    };
+    let bind = json!({"DriverConfig": {"Options": {"type": "none", "o": "bind", "device": "/etc"}}});
+    let deploy = |is_template: bool, mut container: Value, network: &str| {
+        container["Image"] = IMAGE.into();
+        let task = json!({"ContainerSpec": container, "Networks": [{"Target": network}]});
+        let body = json!({
+            "IsTemplate": is_template, "Confirmed": true, "Networks": [{"Name": "app_default", "Labels": {"com.docker.stack.namespace": "app"}}],
+            "Services": {"web": {"Spec": {"TaskTemplate": task}}},
+        });
+        site.docker(1).call("POST", "gantry/applications/app/check", &body)
+    };
+    deploy(true, mount("app_data", Value::Null), "app_default").expect("its own volume");
+    let file = json!({"Name": "key", "UID": "0", "GID": "0", "Mode": 292});
+    for (container, network, reason) in [
+        (json!({}), "other", "the network other"),
+        (json!({}), "host", "host-network host"),
+        (json!({"Secrets": [{"SecretName": "key", "File": file}]}), "app_default", "the secret key"),
+        (mount("data", Value::Null), "app_default", "the volume data"),
+        (mount("app_data", bind), "app_default", "host-mount /etc"),
+        (mount("/etc", Value::Null), "app_default", "host-mount /etc"),
+        (mount(&socket.to_string(), Value::Null), "app_default", "socket reader"),
+        (json!({"CapabilityAdd": ["CAP_NET_ADMIN"]}), "app_default", "capability NET_ADMIN"),
+        (json!({"GantryHostConfig": {"CgroupParent": "other"}}), "app_default", "privileged cgroups"),
+        (json!({"GantryHostConfig": {"Annotations": {"a": "b"}}}), "app_default", "privileged runtime"),
+        (json!({"Labels": {"gantry.http.users": "marker"}}), "app_default", "the label gantry.http.users"),
+    ] {
+        has(
+            &deploy(true, container.clone(), network).expect_err(reason),
+            &["a template may not use", reason],
+        );
+        let unconfined = deploy(false, container, network);
+        assert!(!unconfined.is_err_and(|it| it.contains("permission denied")), "{reason}");
+    }
+}
+
 fn alone(site: &Fixture) {
     let root = site.cli(1);
     root.ok(&up(
@@ -173,7 +221,7 @@ fn removal(site: &Fixture) {
 
 fn companions(site: &Fixture) {
     let (user, root) = (member(site, "default"), site.cli(1));
-    let file = "{name: app, services: {main: {image: 'IMAGE'}, side: {image: 'IMAGE', pid: 'service:main'}}}";
+    let file = "{name: app, services: {main: {image: 'IMAGE'}, side: {image: 'IMAGE', pid: 'service:main', restart: always}}}";
     user.ok(&up(site, file));
     root.ok("service update --cap-add SYS_ADMIN app_main");
     shows(&root, "service ps --no-trunc app_side", "it has got access to the host");

@@ -71,6 +71,7 @@ fn task(name: &str, megabytes: i64, command: &[&str]) -> Value {
 }
 
 fn by_hand(nodes: &Nodes) {
+    nodes.cli(1).ok("team create lab");
     nodes.cli(1).ok("quota create lab --memory 100m");
     nodes.docker(1).ok("node update --label-add gantry.team=lab node3");
     let (wish, offer) = (json!({"Owner": "lab"}), json!({"Type": "offer"}));
@@ -126,6 +127,7 @@ fn example(nodes: &Nodes) {
     let other = leader % 3 + 1;
     // Keep tasks off the leader, whose daemon will be down and unable to report their exits.
     nodes.docker(1).ok(&format!("node update --availability pause node{leader}"));
+    nodes.cli(1).ok("team create lab");
     nodes.cli(1).ok("quota create lab --cpu 0.5");
     let mut hoarder = Events::subscribe(nodes, other, "hoarder", &json!({}));
     hoarder.next(json!({"Type": "offer"}));
@@ -173,6 +175,7 @@ fn reservations(nodes: &Nodes) {
         let disk = if number == home { "600m" } else { "100m" };
         docker.ok(&format!("node update --label-add gantry.disk={disk} node{number}"));
     }
+    gantry.ok("team create lab");
     gantry.ok("quota create lab --storage 1g");
     let start = |arguments: &[&str]| {
         let mut command = Command::new("/usr/bin/python3");
@@ -213,8 +216,11 @@ fn reservations(nodes: &Nodes) {
     has(&docker.fails("volume rm --force store-1").err, &["in use by reservation store-1"]);
     has(&gantry.fails(&format!("volume bind store-1 node{other}")).err, &["belongs to reservation store-1"]);
     // As with a service's volume, an administrator can mount it on its node, and is refused elsewhere.
-    assert_eq!(docker.ok(&format!("run --rm -v store-1:/data {IMAGE} cat /data/log")), "start\nstart");
-    let elsewhere = gantry.fails(&format!("run --rm -v store-1:/data {IMAGE} sh -c :"));
+    assert_eq!(
+        docker.ok(&format!("run --rm -l gantry.team=lab -v store-1:/data {IMAGE} cat /data/log")),
+        "start\nstart"
+    );
+    let elsewhere = gantry.fails(&format!("run --rm -l gantry.team=lab -v store-1:/data {IMAGE} sh -c :"));
     has(&elsewhere.err, &[&format!("volume store-1 is on node node{home}")]);
     assert_eq!(reserved(), all);
     has(&gantry.ok("quota ls"), &["512MiB / 1GiB"]);

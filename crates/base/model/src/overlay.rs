@@ -38,6 +38,9 @@ pub struct OverlayNetwork {
     pub id: NetworkId,
     /// Network name.
     pub name: String,
+    /// The team that owns the network, unless it is the default one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
     /// VXLAN network identifier.
     pub vni: u32,
     /// Subnets, one per IP family.

@@ -8,6 +8,7 @@ use gantry_model::network::NetworkSpec;
 use gantry_model::service::ServiceSpec;
 use gantry_resources::application::{Condition, Dependencies, Dependency, LABEL_DIR};
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// Label listing the project's Compose files.
 pub const LABEL_FILES: &str = "com.docker.compose.project.config_files";
@@ -16,12 +17,19 @@ fn digest(wanted: &impl Serialize) -> String {
     Digest::from_content(&serde_json::to_vec(wanted).unwrap_or_default()).hex()
 }
 
+/// A hash leaves the team out, because only some of those who deploy a project need to name it.
+fn without_team(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut labels = labels.clone();
+    labels.remove(gantry_model::team::TEAM_LABEL);
+    labels
+}
+
 /// Adds the Compose labels to a service spec, including the config hash that later deployments use to detect
 /// changes.
 pub fn mark(key: &str, spec: &mut ServiceSpec, project: &Project) {
     let needs = project.services.get(key).map(dependency_label).unwrap_or_default();
     let labels = [
-        (LABEL_HASH, digest(spec)),
+        (LABEL_HASH, digest(&ServiceSpec { labels: without_team(&spec.labels), ..spec.clone() })),
         (LABEL_DIR, project.dir.clone()),
         (LABEL_FILES, project.files.join(",")),
         (LABEL_NEEDS, needs),
@@ -31,7 +39,8 @@ pub fn mark(key: &str, spec: &mut ServiceSpec, project: &Project) {
 
 /// Adds the config hash label to a network spec.
 pub fn mark_network(network: &mut NetworkSpec) {
-    network.labels.insert(LABEL_HASH.to_owned(), digest(network));
+    let hash = digest(&NetworkSpec { labels: without_team(&network.labels), ..network.clone() });
+    network.labels.insert(LABEL_HASH.to_owned(), hash);
 }
 
 fn dependency_label(service: &Service) -> String {

@@ -25,7 +25,6 @@ pub mod deployment;
 pub mod from_source;
 mod grace_period;
 pub mod images;
-mod isolation;
 pub mod labels;
 pub mod lifecycle;
 pub mod load;
@@ -46,6 +45,7 @@ mod routes;
 pub mod source;
 mod test_stage;
 pub mod transfers;
+mod untrusted;
 pub mod up;
 pub mod worker;
 

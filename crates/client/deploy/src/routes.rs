@@ -1,6 +1,5 @@
 //! Reads and replaces the hostnames of a Compose service.
 
-use super::isolation::settings;
 use gantry_compose::Service;
 use gantry_compose::labels::extension_keys;
 use serde_json::Value;
@@ -10,7 +9,7 @@ const HOST: &str = "gantry.http.host";
 
 /// Returns the service's routes as `HOSTNAME[/PATH]`, from `x-gantry` and from labels.
 pub fn hosts(service: &Service) -> Vec<String> {
-    let settings = settings(&service.extensions);
+    let settings = service.extensions.strings("x-gantry");
     let own = settings["host"].as_array().map_or(std::slice::from_ref(&settings["host"]), Vec::as_slice);
     let own = own.iter().filter(|it| !it.is_null()).map(|it| match it {
         Value::String(text) => text.clone(),

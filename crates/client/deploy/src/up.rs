@@ -79,6 +79,8 @@ impl Options {
 pub struct Origin {
     /// Directory path, or repository and commit.
     pub text: String,
+    /// Whether it is an untrusted template, which the server confines.
+    pub is_template: bool,
     /// Whether the Compose file was generated because the source had none.
     pub has_made_file: bool,
     /// The generated passwords to show when they are new: each secret's name, and what to call it.
@@ -432,6 +434,7 @@ impl Options {
             allow_shared_volumes: self.allow_shared_volumes,
             confirmed: self.confirmed || self.renew_anon_volumes || self.dry_run,
             release_source: is_release.then(String::new),
+            is_template: self.origin.is_template,
             snapshot: self.snapshot || application.snapshot,
             prune: !self.no_start,
             has_local_paths: facts.is_local,

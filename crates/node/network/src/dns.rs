@@ -441,6 +441,7 @@ mod tests {
         let network = |id: &str| OverlayNetwork {
             id: network_id(id),
             name: "net".into(),
+            team: None,
             vni: 1,
             subnets: vec![],
             gateways: vec![],

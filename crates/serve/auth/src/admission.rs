@@ -6,9 +6,11 @@
 //!
 //! Everything that a spec uses needs two answers: the principal must have the permission, and the team of the
 //! object that is written must own it or be allowed it. The second applies to administrators too.
+//! A preview or a template needs a third, from its [`confinement`].
 
 pub mod application;
 pub mod build;
+pub mod confinement;
 pub mod container;
 pub mod host;
 pub mod http_ingress;
@@ -119,7 +121,9 @@ impl<'a> Admission<'a> {
     /// Requires the use of an object that will have the name `name`, and adds the labels that the grant selects.
     fn claim(&self, kind: Kind, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
         labels.insert(TEAM_LABEL.to_owned(), self.team().to_owned());
-        let claimed = self.principal.claim(Verb::Use, kind, name, labels);
+        let claimed = self.principal.claim(Verb::Use, kind, name, labels).and_then(|()| {
+            confinement::check_operation(self.principal, &Operation::named(Verb::Use, kind, name))
+        });
         // The node sets it.
         labels.remove(TEAM_LABEL);
         claimed
@@ -127,6 +131,9 @@ impl<'a> Admission<'a> {
 
     fn check_team(&self, operation: &Operation<'_>) -> Result<(), ApiError> {
         let (team, Operation { verb, kind, name, .. }) = (self.team(), operation);
+        if !self.is_existing {
+            confinement::check_operation(self.principal, operation)?;
+        }
         if self.is_existing || self.principal.policy.team_may(team, operation) {
             return Ok(());
         }
@@ -178,6 +185,7 @@ pub fn data(
     old: Option<&DataSpec>,
 ) -> Result<(), ApiError> {
     let name = old.map_or(&spec.name, |old| &old.name).clone();
+    confinement::check_data(principal, kind, spec)?;
     match kind_of_data(kind, spec) {
         same if same == kind => principal.own(kind, &name, &mut spec.labels, old.map(|old| &old.labels))?,
         // This kind of object affects all teams.

@@ -39,6 +39,7 @@ struct State {
     line: AuditEntry,
     is_begun: bool,
     is_quiet: bool,
+    is_target_kept: bool,
     allowed: Vec<AllowedOperation>,
 }
 
@@ -81,8 +82,13 @@ impl AuditEvent {
 
     /// Sets the request's verb and target resource.
     pub fn is_about(&self, verb: &str, kind: &str, name: &str) {
-        let line = &mut self.state().line;
+        let State { line, is_target_kept: false, .. } = &mut *self.state() else { return };
         (line.verb, line.kind, line.name) = (verb.to_owned(), kind.to_owned(), short(name));
+    }
+
+    /// Keeps the target of a refusal, although the request goes on to find further ones.
+    pub fn keep_target(&self) {
+        self.state().is_target_kept = true;
     }
 
     /// Attaches a summary of the result, such as the new contents of an RBAC record.

@@ -19,13 +19,17 @@ pub async fn forward_identity(
     principal: &Principal,
     stream: &mut UnixStream,
 ) -> Result<(), ApiError> {
-    if principal.identity == Identity::Root && !principal.is_fork() && principal.policy.entries().is_empty() {
+    if principal.identity == Identity::Root
+        && principal.confinement.is_none()
+        && principal.policy.entries().is_empty()
+    {
         return Ok(());
     }
     let (identity, by) = (principal.identity.clone(), principal.by.to_string());
     let introduction = ForwardedIdentity {
         identity,
         by,
+        confinement: principal.confinement.as_deref().cloned(),
         source: principal.audit_event.source,
         node: authorizer.node.name.clone(),
     };

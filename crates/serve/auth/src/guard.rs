@@ -96,6 +96,7 @@ async fn authenticate(
                 .await;
             }
             principal(it.identity.clone(), &it.by)
+                .map(|principal| principal.confined(it.confinement.clone().map(Into::into)))
         }
         (_, Some(token)) => {
             audit_event.is_of("", "token");

@@ -5,6 +5,7 @@ use crate::{AuditEvent, Source};
 use axum::extract::FromRequestParts;
 use gantry_http_server::ApiError;
 use gantry_model::team::{TEAM_LABEL, set_team, team_of};
+use gantry_rbac::confinement::{Confinement, Level};
 use gantry_rbac::edit::InvalidEdit;
 use gantry_rbac::grant::selector;
 use gantry_rbac::policy::AuthnError;
@@ -15,9 +16,6 @@ use std::sync::Arc;
 
 /// The maximum number of administrators to name in a denial message.
 const MAX_LISTED_ADMINS: usize = 3;
-
-/// The value of [`Principal::by`] while a pull request from a fork is deployed.
-const FORK: &str = "git fork";
 
 /// An authenticated client. Handlers receive it as an extractor.
 #[derive(Clone)]
@@ -32,6 +30,8 @@ pub struct Principal {
     pub permissions: Permissions,
     /// The request's audit record.
     pub audit_event: AuditEvent,
+    /// The limits that apply while the principal deploys code of someone else.
+    pub confinement: Option<Arc<Confinement>>,
     is_unlimited: bool,
 }
 
@@ -60,8 +60,16 @@ impl Principal {
             })?;
         let has_all =
             |kind: &Kind| kind.verbs().iter().all(|verb| permissions.allow(&Operation::on_all(*verb, *kind)));
-        let is_unlimited = by != FORK && (permissions.are_roots() || Kind::ALL.iter().rev().all(has_all));
-        let principal = Self { identity, by: by.into(), policy, permissions, audit_event, is_unlimited };
+        let is_unlimited = permissions.are_roots() || Kind::ALL.iter().rev().all(has_all);
+        let principal = Self {
+            identity,
+            by: by.into(),
+            policy,
+            permissions,
+            audit_event,
+            confinement: None,
+            is_unlimited,
+        };
         principal.audit_event.is_of(&principal.name(), by);
         Ok(principal)
     }
@@ -73,19 +81,30 @@ impl Principal {
     ///
     /// Fails if the identity is no longer valid or the policy has become unavailable.
     pub fn by_now(&self, authorizer: &Authorizer) -> Result<Self, ApiError> {
-        Self::new(authorizer, self.identity.clone(), &self.by, self.audit_event.clone())
+        self.refreshed(authorizer, self.audit_event.clone())
     }
 
-    /// Returns this principal for deploying a stranger's code. Its builds have their own cache and cannot
-    /// download from private addresses, even for an administrator.
+    pub(crate) fn refreshed(
+        &self,
+        authorizer: &Authorizer,
+        audit_event: AuditEvent,
+    ) -> Result<Self, ApiError> {
+        Ok(Self::new(authorizer, self.identity.clone(), &self.by, audit_event)?
+            .confined(self.confinement.clone()))
+    }
+
+    /// Returns this principal with a confinement, unless it already has one.
     #[must_use]
-    pub fn for_fork(&self) -> Self {
-        Self { by: FORK.into(), is_unlimited: false, ..self.clone() }
+    pub fn confined(mut self, confinement: Option<Arc<Confinement>>) -> Self {
+        self.confinement = self.confinement.or(confinement);
+        self.is_unlimited &= !self.is_fork();
+        self
     }
 
-    /// Returns whether this principal comes from [`Self::for_fork`].
+    /// Returns whether this principal deploys a stranger's code. Its builds then have their own cache, even for an
+    /// administrator.
     pub(crate) fn is_fork(&self) -> bool {
-        *self.by == *FORK
+        self.confinement.as_ref().is_some_and(|it| it.level == Level::Fork)
     }
 
     /// Returns the user name, `root`, or `socket:NAME`.
@@ -103,7 +122,7 @@ impl Principal {
 
     /// Returns whether admission has nothing to check. The rules between teams bind administrators too.
     pub fn is_alone(&self) -> bool {
-        self.is_unlimited && !self.policy.has_teams()
+        self.is_unlimited && !self.policy.has_teams() && self.confinement.is_none()
     }
 
     /// Returns whether the principal may perform `operation`.
@@ -208,6 +227,13 @@ impl Principal {
         self.claim(verb, kind, name, labels)?;
         let team = team_of(labels).to_owned();
         self.check_team(&team)?;
+        if let Some(confinement) = &self.confinement {
+            let mut usual = labels.clone();
+            usual.remove(TEAM_LABEL);
+            if self.claim(verb, kind, name, &mut usual).is_err() || team_of(&usual) != team {
+                return Err(ApiError::denied(format!("{} may not choose its team", confinement.level)));
+            }
+        }
         if let Some(old) = old.filter(|old| team_of(old) != team) {
             return Err(self.name_in_use(kind.as_str(), name, old));
         }

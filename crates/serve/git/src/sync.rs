@@ -15,6 +15,7 @@ use gantry_model::error::chain;
 use gantry_model::id::ResourceId;
 use gantry_model::time::Time;
 use gantry_planner::State;
+use gantry_rbac::confinement::{Confinement, Level};
 use gantry_rbac::record::{ROOT, User};
 use gantry_rbac::{Identity, Kind, Operation, Verb};
 use gantry_resources::git_repository::{Environment, EnvironmentState, GitRepository, GitStatus};
@@ -270,7 +271,13 @@ impl Sync<'_> {
         let is_fork = !environment.reference.starts_with(BRANCH);
         let registry_secret = if is_fork { "" } else { &spec.registry_secret };
         let credentials = secrets::auth_config(state, principal, registry_secret)?;
-        let jail = self.jail(&if is_fork { principal.for_fork() } else { principal.clone() })?;
+        let confinement = (environment.application != self.name).then(|| Confinement {
+            level: if is_fork { Level::Fork } else { Level::Branch },
+            application: environment.application.clone(),
+            domain: spec.previews.domain.clone(),
+            allowed: spec.previews.allow.clone(),
+        });
+        let jail = self.jail(&principal.clone().confined(confinement.map(Into::into)))?;
         let (git_dir, tree) = (tempfile::tempdir_in(&self.site.dir)?, jail.create_dir(CHECKOUT)?);
         // The reference may have moved on since it was listed.
         environment.commit = remote.check_out(&environment.reference, git_dir.path(), &tree).await?;
@@ -311,13 +318,12 @@ impl Sync<'_> {
         };
         variables
             .insert("GANTRY_ENVIRONMENT".into(), if is_preview { "preview" } else { "production" }.into());
-        let (domain, allow) = (spec.previews.domain.clone(), spec.previews.allow.clone());
         Checkout {
             origin: format!("{}@{}", spec.url, environment.commit.get(..12).unwrap_or_default()),
             root: PathBuf::from("/").join(CHECKOUT),
             directory: spec.directory.clone(),
             variables,
-            preview: is_preview.then_some(Preview { domain, is_fork, allow }),
+            preview: is_preview.then(|| Preview { domain: spec.previews.domain.clone(), is_fork }),
         }
     }
 

@@ -183,6 +183,8 @@ pub struct ForwardedIdentity {
     pub identity: Identity,
     /// The authentication method, for the audit log.
     pub by: String,
+    /// The limits of a preview's deployment.
+    pub confinement: Option<gantry_rbac::confinement::Confinement>,
     /// The client's origin as seen by the forwarding node.
     pub source: Source,
     /// The name of the forwarding node.

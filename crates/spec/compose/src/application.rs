@@ -294,7 +294,6 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Unsu
         application.services.insert(key.clone(), spec);
         application.faults.extend(faults::for_service(&subject, &mut notes));
     }
-    // This follows the hashes, so that nothing changes if only some of those who deploy name the team.
     if let Some(team) = team(project) {
         let Application { networks, secrets, configs, generated_secrets, services, .. } = &mut application;
         let data = secrets.iter_mut().chain(configs).map(|it| &mut it.labels);

@@ -120,6 +120,4 @@ pub struct Preview {
     pub domain: String,
     /// Whether the source is a pull request from a fork, and so untrusted.
     pub is_fork: bool,
-    /// The external secrets, external configs and add-ons that it may use.
-    pub allow: Vec<String>,
 }

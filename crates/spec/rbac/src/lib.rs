@@ -13,6 +13,7 @@
 //! | [`role`] | Built-in roles and their permission table |
 //! | [`record`] | Stored users, teams, groups, roles, tokens, sockets and providers |
 //! | [`team`] | What a team may use besides its own objects |
+//! | [`confinement`] | Limits for previews and templates |
 //! | [`edit`] | Atomic changes to records, and their invariants |
 //! | [`policy`] | Records compiled for authorization |
 //! | [`operation`] | Operations to authorize |
@@ -35,6 +36,7 @@
 
 pub mod api;
 pub mod audit;
+pub mod confinement;
 pub mod edit;
 pub mod grant;
 mod name;

@@ -128,6 +128,7 @@ fn has_same_settings(a: &OverlayNetwork, b: &OverlayNetwork) -> bool {
     let OverlayNetwork {
         id,
         name,
+        team,
         vni,
         subnets,
         gateways,
@@ -138,8 +139,9 @@ fn has_same_settings(a: &OverlayNetwork, b: &OverlayNetwork) -> bool {
         endpoints: _,
         services: _,
     } = a;
-    (id, name, vni, subnets, gateways, mtu, internal, encrypted, ingress)
-        == (&b.id, &b.name, &b.vni, &b.subnets, &b.gateways, &b.mtu, &b.internal, &b.encrypted, &b.ingress)
+    (id, name, team) == (&b.id, &b.name, &b.team)
+        && (vni, subnets, gateways, mtu, internal, encrypted, ingress)
+            == (&b.vni, &b.subnets, &b.gateways, &b.mtu, &b.internal, &b.encrypted, &b.ingress)
 }
 
 impl Keyed for OverlayNetwork {

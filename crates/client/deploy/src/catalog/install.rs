@@ -43,6 +43,7 @@ pub async fn install(
     let shown = entry.template.passwords().filter(|it| it.show);
     let origin = Origin {
         text: format!("template {}", entry.name),
+        is_template: matches!(entry.source, Source::File(_)),
         shown_passwords: shown.map(|it| (object_name(name, &it.name), it.name.clone())).collect(),
         ..Origin::default()
     };

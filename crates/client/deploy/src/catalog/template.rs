@@ -1,10 +1,10 @@
 //! Templates: single Compose files that declare their parameters in `x-template`.
 //!
 //! Templates are untrusted. They are loaded without access to files, variables or the network, and the result
-//! must pass [`isolation::check`].
+//! is deployed under the server's confinement.
 
 use crate::error::{Error, Result};
-use crate::{isolation, routes};
+use crate::{routes, untrusted};
 use gantry_compose::model::Secret;
 use gantry_compose::{Host, Project, ReadError, Request, Variables};
 use serde::{Deserialize, Serialize};
@@ -192,9 +192,15 @@ impl Template {
     pub fn project(&self, text: &str, name: &str, values: &Variables) -> Result<Project> {
         let mut project = load(text, name, values.clone())?;
         let secrets = std::mem::take(&mut project.secrets);
-        isolation::check(&project, "a template")?;
+        untrusted::check(&project, "a template")?;
         let refuse =
             |key: String, reason: &str| Err(Error::invalid(format!("{key}: in a template, {reason}")));
+        if let Some((key, _)) =
+            project.volumes.iter().find(|(key, it)| it.external || it.name != format!("{name}_{key}"))
+        {
+            // `object_name` keeps the name apart from those of other applications with the same prefix.
+            return refuse(format!("volumes.{key}"), "a volume cannot be external or have a name");
+        }
         if let Some((key, _)) = project.configs.iter().find(|(_, config)| !config.file.is_empty()) {
             return refuse(format!("configs.{key}.file"), "use content instead");
         }
@@ -292,7 +298,6 @@ secrets: {db_key: {external: true}}";
             ("configs: [c]", "configs: {c: {file: /etc/passwd}}", "configs.c.file"),
             ("secrets: [s]", "secrets: {s: {external: true}}", "secrets.s"),
             ("x-gantry: {host: bank.example.org}", "", "x-gantry.host"),
-            ("cap_add: [ALL]", "", "cap_add"),
             ("volumes: ['a_b:/a', 'a-b:/b']", "volumes: {a_b: {}, a-b: {}}", "two keys must differ"),
         ] {
             let loaded = project(&format!("services: {{a: {{image: i, {keys}}}}}\n{top}"), &[("TITLE", "t")]);

@@ -146,6 +146,7 @@ mod tests {
         let network = OverlayNetwork {
             id: NetworkId::parse("net").expect("an id"),
             name: "net".into(),
+            team: None,
             vni: 4097,
             subnets: vec![Subnet::parse("10.0.0.0/8").expect("a subnet")],
             gateways: vec![address(1)],

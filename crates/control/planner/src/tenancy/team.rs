@@ -22,6 +22,8 @@ use gantry_model::team::team_of;
 use gantry_rbac::Operation;
 use gantry_rbac::record::{RecordType, Team};
 use gantry_rbac::team::Allowance;
+use gantry_resources::Resource;
+use gantry_resources::removal::Removal;
 
 /// Returns whether the object of `operation` belongs to `team`, or is shared with it.
 pub(crate) fn may_use(state: &State, team: &str, operation: &Operation<'_>) -> bool {
@@ -47,9 +49,12 @@ pub fn check_removal(state: &State, team: &str) -> Result<(), ValidationError> {
                 .map(|it| &it.raw)
                 .map(|it| (it.kind.as_str(), &it.metadata.name, &it.metadata.labels)),
         );
-    all.find(|(_, _, labels)| team_of(labels) == team).map_or(Ok(()), |(kind, name, _)| {
-        Err(ValidationError::Precondition(format!(
-            "cannot remove team {team}: it still has the {kind} {name}"
-        )))
-    })
+    all.find(|(kind, _, labels)| team_of(labels) == team && *kind != Removal::KIND).map_or(
+        Ok(()),
+        |(kind, name, _)| {
+            Err(ValidationError::Precondition(format!(
+                "cannot remove team {team}: it still has the {kind} {name}"
+            )))
+        },
+    )
 }

@@ -77,7 +77,7 @@ fn a_refusal_says_which_quota_and_how_much() {
     let third = owned(replicated("third", 0), "a", 1, 1);
     assert_eq!(
         refusal(&world, third.clone()),
-        "quota of a exceeded: services limit is 2, and the owner already has 2, so service third cannot be added"
+        "quota of a exceeded: services limit is 2, and the team already has 2, so service third cannot be added"
     );
     world.remove(&second);
     assert_eq!(refusal(&world, third), "");

@@ -116,7 +116,9 @@ impl Containers {
         let reference = if id.is_empty() { name } else { id.as_str() };
         if record.spec.program.labels.contains_key(TASK_LABEL) || self.sandboxes.network(reference).is_some()
         {
-            return self.check_network_team(record, reference).map(|()| membership);
+            // The managers have checked the overlay networks of a task.
+            let local = self.sandboxes.networks().inspect(reference).ok();
+            return local.map_or(Ok(()), |it| self.check_network_team(record, &it.spec)).map(|()| membership);
         }
         let unknown = || Error::NoSuchNetwork(name.to_owned());
         let Some(source) = self.sandboxes.source() else { return Err(unknown()) };
@@ -130,18 +132,25 @@ impl Containers {
         }
         // The managers assign the MAC address.
         membership.wanted.mac = None;
-        self.check_network_team(record, membership.network_id.as_str()).map(|()| membership)
+        let (networks, id) = (self.sandboxes.networks(), &membership.network_id);
+        let joined = networks.inspect(id.as_str()).ok().or_else(|| networks.overlay_network(id));
+        let checked = joined.ok_or_else(unknown).and_then(|it| self.check_network_team(record, &it.spec));
+        if checked.is_err() {
+            source.detach(id, &container.id).await;
+        }
+        checked.map(|()| membership)
     }
 
-    fn check_network_team(&self, record: &Record, reference: &str) -> Result<()> {
+    fn check_network_team(
+        &self,
+        record: &Record,
+        network: &gantry_model::network::NetworkSpec,
+    ) -> Result<()> {
         // A build step has no labels, and has been admitted on this node.
-        let found = self.sandboxes.networks().inspect(reference).ok().filter(|_| !record.is_transient());
-        match found.map(|network| network.spec) {
-            Some(spec) if !spec.ingress && !matches!(spec.name.as_str(), "bridge" | "host" | "none") => {
-                self.context.check_team(&record.spec.program.labels, "network", &spec.name, &spec.labels)
-            }
-            _ => Ok(()),
+        if record.is_transient() || matches!(network.name.as_str(), "bridge" | "host" | "none") {
+            return Ok(());
         }
+        self.context.check_team(&record.spec.program.labels, "network", &network.name, &network.labels)
     }
 
     /// Returns the container's extra /etc/hosts entries, expanding `host-gateway` to the configured

@@ -38,6 +38,7 @@ fn described(network: &OverlayNetwork) -> Network {
         ..NetworkSpec::default()
     };
     spec.options.extend(network.encrypted.then(|| ("encrypted".to_owned(), String::new())));
+    spec.labels.extend(network.team.clone().map(|team| (gantry_model::team::TEAM_LABEL.to_owned(), team)));
     spec.ipam.driver = "default".to_owned();
     spec.ipam.config = network.subnets.iter().map(config).collect();
     Network { id: network.id.clone(), created: gantry_model::time::NEVER.to_owned(), spec }
@@ -49,6 +50,11 @@ impl Networks {
         let Some(state) = self.overlay.state() else { return Vec::new() };
         let is_used = |network: &&Shared<OverlayNetwork>| !self.members(&network.id).is_empty();
         state.networks.iter().filter(is_used).map(|network| described(network)).collect()
+    }
+
+    /// Returns an overlay network that this node knows, even if no container uses it yet.
+    pub fn overlay_network(&self, id: &NetworkId) -> Option<Network> {
+        self.overlay.network(id.as_str()).map(|network| described(&network))
     }
 
     /// Reconciles this node's tunnels, services, DNS names and routing mesh with the cluster state. The call

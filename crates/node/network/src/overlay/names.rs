@@ -168,6 +168,7 @@ mod tests {
         OverlayNetwork {
             id: NetworkId::default(),
             name: "net".into(),
+            team: None,
             vni: 1,
             subnets: vec![],
             gateways: vec![],

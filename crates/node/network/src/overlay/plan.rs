@@ -365,6 +365,7 @@ mod tests {
         let network = OverlayNetwork {
             id: NetworkId::parse("net1").expect("id"),
             name: "my".into(),
+            team: None,
             vni: 4097,
             subnets: ["10.0.1.0/24", "fd00::/64"].map(|text| Subnet::parse(text).expect(text)).to_vec(),
             gateways: vec![IpAddr::from([10, 0, 1, 1]), six(1)],

@@ -138,6 +138,7 @@ mod tests {
         let network = OverlayNetwork {
             id: NetworkId::parse("net").unwrap(),
             name: "net".into(),
+            team: None,
             vni: 1,
             subnets: vec![],
             gateways: vec![],

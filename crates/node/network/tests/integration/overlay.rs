@@ -100,6 +100,7 @@ impl Cluster {
                 OverlayNetwork {
                     id: NetworkId::parse(NETWORK).expect("id"),
                     name: "my".into(),
+                    team: None,
                     vni: 4097,
                     subnets: vec![Subnet::new(ip(0), 24), Subnet::new(six(0), 64)],
                     gateways: ips(1),

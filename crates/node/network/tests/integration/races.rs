@@ -35,6 +35,7 @@ fn state(backend: u8) -> OverlayState {
             OverlayNetwork {
                 id: NetworkId::parse("overlaynet1").expect("id"),
                 name: "my".into(),
+                team: None,
                 vni: 4097,
                 subnets: vec![Subnet::new(ip(0), 24)],
                 gateways: vec![ip(1)],

@@ -9,6 +9,7 @@ use crate::daemon::{Daemon, Shared};
 use crate::routing::{Input, Routes};
 use axum::body::Body;
 use axum::extract::Path;
+use gantry_auth::Principal;
 use gantry_endpoints::schedulers::{
     AcceptOffer, Acceptance, AcknowledgeTask, DeclineOffer, InspectSchedulerTask, KillTask, Launched,
     ListSchedulerTasks, QueueTasks, QueuedTasks, Subscribe, Subscription,
@@ -40,9 +41,19 @@ pub(super) fn routes() -> Routes {
         .endpoint(kill)
 }
 
-async fn subscribe(daemon: Shared, Input(Subscribe { name: scheduler, body }): Input<Subscribe>) -> Reply {
+/// Checks the team of a scheduler's tasks, which is empty for the default one.
+fn check_owner(principal: &Principal, owner: &str) -> Result<(), ApiError> {
+    if owner.is_empty() { Ok(()) } else { principal.check_team(owner) }
+}
+
+async fn subscribe(
+    daemon: Shared,
+    principal: Principal,
+    Input(Subscribe { name: scheduler, body }): Input<Subscribe>,
+) -> Reply {
     let Subscription { owner, nano_cpus, memory_bytes } = body;
     offer::check_names(&scheduler, &owner).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    check_owner(&principal, &owner)?;
     subscription::open(daemon.0, SubscribeRequest { scheduler, owner, nano_cpus, memory_bytes }).await
 }
 
@@ -115,10 +126,12 @@ async fn remove_volume(daemon: &Daemon, node: &NodeId, name: &str) -> Option<Str
 /// By queuing tasks, the scheduler can still claim the fair share that the tasks' owner is entitled to.
 async fn queue(
     daemon: Shared,
+    principal: Principal,
     Path(scheduler): Path<String>,
     call: RequestContext,
     JsonWithWarnings(body, ignored): JsonWithWarnings<QueuedTasks>,
 ) -> Reply {
+    check_owner(&principal, &body.owner)?;
     launch(&daemon, &call, Launch { scheduler, owner: body.owner, tasks: body.tasks, ..Launch::default() })
         .await?;
     stream::with_status(StatusCode::CREATED, &Launched { warnings: ignored })

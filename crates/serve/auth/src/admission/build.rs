@@ -52,7 +52,7 @@ pub fn decide<T>(
     decision: impl FnOnce(&Principal) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
     let audit_event = client.audit_event.part();
-    let principal = Principal::new(authorizer, client.identity.clone(), &client.by, audit_event.clone());
+    let principal = client.refreshed(authorizer, audit_event.clone());
     principal.and_then(|principal| decision(&principal)).inspect_err(|error| audit_event.end(error.status))
 }
 

@@ -43,7 +43,54 @@ impl Admission<'_> {
     /// may not use.
     pub fn confinement(&self, spec: &Spec) -> Result<(), ApiError> {
         let config = self.authorizer.node.engine.config();
-        // Destructure exhaustively, so that a new field causes a compile error.
+        // These patterns are exhaustive, so that a new field does not compile until it is classified.
+        let Spec {
+            security,
+            resources,
+            pid,
+            ipc,
+            host_uts,
+            users,
+            cgroup_namespace,
+            annotations,
+            runtime,
+            oom_score_adj,
+            network,
+            // The callers check these, which refer to other objects.
+            image: _,
+            mounts: _,
+            volumes_from: _,
+            volume_driver: _,
+            links: _,
+            log: _,
+            // These have no effect outside the container, or only on what all teams share anyway.
+            program: _,
+            hostname: _,
+            domainname: _,
+            tty: _,
+            open_stdin: _,
+            stdin_once: _,
+            console_size: _,
+            restart: _,
+            auto_remove: _,
+            mac_address: _,
+            published: _,
+            publish_all: _,
+            dns: _,
+            hosts: _,
+            shm_size: _,
+            groups: _,
+            sysctls: _,
+            init: _,
+            disk_limit: _,
+            written: _,
+            // No client can set these.
+            leased: _,
+            shared_sandbox: _,
+            class: _,
+            volume_classes: _,
+            reserved_devices: _,
+        } = spec;
         let Security {
             privileged,
             cap_add,
@@ -52,19 +99,47 @@ impl Admission<'_> {
             readonly_rootfs: _,
             masked_paths,
             readonly_paths,
-        } = &spec.security;
+        } = security;
         let SecurityOptions { no_new_privileges, writable_cgroups, seccomp, apparmor, label } = options;
-        let Resources { cgroup_parent, devices, device_cgroup_rules, device_requests, .. } = &spec.resources;
+        let Resources {
+            cgroup_parent,
+            devices,
+            device_cgroup_rules,
+            device_requests,
+            // `has_priority` checks these.
+            cpu_realtime_runtime: _,
+            oom_kill_disable: _,
+            ulimits: _,
+            // These only limit the container, or weigh it against other containers.
+            cpu_shares: _,
+            memory: _,
+            nano_cpus: _,
+            blkio_weight: _,
+            blkio_weight_device: _,
+            blkio_device_read_bps: _,
+            blkio_device_write_bps: _,
+            blkio_device_read_iops: _,
+            blkio_device_write_iops: _,
+            cpu_period: _,
+            cpu_quota: _,
+            cpu_realtime_period: _,
+            cpuset_cpus: _,
+            cpuset_mems: _,
+            memory_reservation: _,
+            memory_swap: _,
+            memory_swappiness: _,
+            pids_limit: _,
+        } = resources;
         // With cgroup v1, a container only ever sees its own cgroups.
         let sees_all_cgroups = self.authorizer.node.cgroup_version == 2
-            && spec.cgroup_namespace == Some(CgroupNamespace::Host)
-            && config.default_cgroup_namespace != spec.cgroup_namespace;
+            && *cgroup_namespace == Some(CgroupNamespace::Host)
+            && config.default_cgroup_namespace != *cgroup_namespace;
         let loosened = [
             ("mode", *privileged),
-            ("pid", spec.pid == PidMode::Host),
-            ("ipc", spec.ipc == Some(IpcMode::Host)),
-            ("uts", spec.host_uts),
-            ("userns", spec.users == UserNamespace::Host),
+            ("pid", *pid == PidMode::Host),
+            ("ipc", *ipc == Some(IpcMode::Host)),
+            ("uts", *host_uts),
+            ("userns", *users == UserNamespace::Host),
             ("seccomp", !matches!(seccomp, None | Some(Seccomp::Default))),
             ("apparmor", apparmor.as_deref().is_some_and(|profile| profile != "docker-default")),
             ("selinux", *label != LabelOptions::default()),
@@ -81,10 +156,9 @@ impl Admission<'_> {
             // Annotations can reconfigure a runtime, and the default runtime may be a sandbox.
             (
                 "runtime",
-                !spec.annotations.is_empty()
-                    || !["", &config.default_runtime].contains(&spec.runtime.as_str()),
+                !annotations.is_empty() || !["", &config.default_runtime].contains(&runtime.as_str()),
             ),
-            ("priority", spec.oom_score_adj < 0 || has_priority(&spec.resources)),
+            ("priority", *oom_score_adj < 0 || has_priority(resources)),
             (
                 "shared-mounts",
                 spec.mounts
@@ -109,7 +183,7 @@ impl Admission<'_> {
                 _ => self.part(Kind::Device, "")?,
             }
         }
-        match spec.network {
+        match *network {
             NetworkMode::Host | NetworkMode::Sandbox(_) => self.part(Kind::HostNetwork, "host"),
             _ => Ok(()),
         }
@@ -168,7 +242,7 @@ impl Admission<'_> {
             if !is_own {
                 self.defer(self.principal.require(&operation))?;
             }
-            return if socket.team() == self.team() {
+            return if socket.team() == self.team() && self.principal.confinement.is_none() {
                 Ok(())
             } else {
                 self.defer(self.check_team(&operation))

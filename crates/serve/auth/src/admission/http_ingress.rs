@@ -94,7 +94,7 @@ fn admit_overlap(host: Admission<'_>, other: &Service, name: &str, reason: &str)
         principal.policy.team_may(team_of(user), &Operation::new(Verb::Use, Kind::Route, name, owner))
     };
     if may_use(host.labels, labels) || may_use(labels, host.labels) {
-        return Ok(());
+        return host.defer(principal.require(&Operation::new(Verb::Use, Kind::Route, name, host.labels)));
     }
     let (team, owner) = (host.team(), team_of(labels));
     Err(ApiError::conflict(match principal.may(&Resource::service(other).operation(Verb::Read)) {

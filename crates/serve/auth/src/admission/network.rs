@@ -43,6 +43,7 @@ pub fn create(
 ) -> Result<(), ApiError> {
     principal.own(Kind::Network, &spec.name, &mut spec.labels, None)?;
     let host = Admission::new(authorizer, principal, &spec.labels);
+    super::confinement::check_name(principal, Kind::Network, &spec.name)?;
     let reaching = [
         (
             "driver",

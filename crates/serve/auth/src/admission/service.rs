@@ -162,6 +162,10 @@ fn admit_directives(
         principal.require_all()?;
     }
     let settings = settings(spec)?;
+    // The pattern is exhaustive, so that a new group of settings does not compile until it is classified. The images of
+    // plans are checked with the template, and the scheduler ignores the affinity rules that name another team.
+    let ServiceSettings { job: _, autoscaling: _, function: _, stateful: _, plans: _, affinity: _ } =
+        &settings;
     for followed in settings.valid_job().iter().flat_map(|job| &job.after) {
         match state.service_named(&followed.job) {
             Some(other) if team_of(&other.spec.labels) != host.team() => {
@@ -254,6 +258,7 @@ pub fn template(
 
 fn admit_template(host: Admission<'_>, state: &State, spec: &mut ServiceSpec) -> Result<(), ApiError> {
     let Admission { authorizer, principal, .. } = host;
+    host.defer(super::confinement::check_service(principal, spec))?;
     parts_of_host(host, spec)?;
     let settings = settings(spec)?;
     let job_images = settings.valid_plans().into_iter().flat_map(|it| it.images());
@@ -339,6 +344,7 @@ fn admit_companions(
         if team_of(&other.spec.labels) != host.team() {
             return Err(host.principal.name_in_use("service", name, &other.spec.labels));
         }
+        host.defer(host.check_team(&Resource::service(other).operation(Verb::Read)))?;
         parts_of_host(host, &other.spec)?;
         let mounts = other.spec.task_template.mounts();
         have_host_access.push(
@@ -422,7 +428,10 @@ fn join(host: Admission<'_>, state: &State, config: &mut NetworkAttachmentConfig
 fn data(host: Admission<'_>, state: &State, container: &mut ContainerSpec) -> Result<(), ApiError> {
     for reference in &mut container.secrets {
         let secret = find::referenced_secret(state, reference).map_err(refused)?;
-        host.data(Kind::Secret, &secret.spec)?;
+        let mut resource = Resource::data(Kind::Secret, "", &secret.spec);
+        // A generated password has no label of its application, or `docker stack rm` would remove it.
+        resource.labels.extend(secret.application.clone().map(|name| (LABEL_STACK.to_owned(), name)));
+        host.require(&resource.operation(Verb::Use))?;
         reference.secret_id = secret.id.clone();
     }
     for reference in &mut container.configs {

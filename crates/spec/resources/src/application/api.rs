@@ -43,6 +43,8 @@ pub struct DeployRequest {
     /// If this field is set, the deployment records `services` as a new release. The value describes where
     /// the release came from, such as a directory or a commit.
     pub release_source: Option<String>,
+    /// Whether the specs come from an untrusted template, and may use nothing outside the application.
+    pub is_template: bool,
     /// Whether the release records a snapshot of the application's data before it changes anything.
     pub snapshot: bool,
     /// The Compose file and build log to store with the release.
@@ -67,7 +69,7 @@ pub struct DeployRequest {
     /// The application's networks. The leader creates the missing ones when it accepts the deployment. An
     /// existing one that the application does not own is a conflict, and so it is for secrets and configs.
     pub networks: Vec<NetworkSpec>,
-    /// The networks that have an explicit name, which other applications with the same access labels may own.
+    /// The networks that have an explicit name, which other applications of the team may own.
     pub explicit_networks: BTreeSet<String>,
     /// The volumes that the Compose file declares. The generated secrets are kept while one of them remains.
     pub volumes: BTreeSet<String>,

@@ -158,6 +158,7 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     Some(OverlayNetwork {
         id: id.clone(),
         name: spec.name.clone(),
+        team: spec.labels.get(gantry_model::team::TEAM_LABEL).cloned(),
         vni: network.vni,
         subnets: spec.subnets().map(|(subnet, _)| subnet).collect(),
         gateways: spec.subnets().filter_map(|(_, config)| address_of(&config.gateway)).collect(),

@@ -203,6 +203,8 @@ impl Import {
         let name = call.query.text("repo").map(|repo| target(repo, call.query.text("tag"))).transpose()?;
         let mut labels = Labels::new();
         admission::create(&daemon.authorizer, principal, name.as_ref(), &mut labels)?;
+        // An administrator's base image is for all teams, like one that is loaded.
+        labels.retain(|_, _| !principal.is_unlimited());
         let changes: Vec<String> = call.query.all("changes").map(str::to_owned).collect();
         // Variable expansion can be slow.
         let mut program =

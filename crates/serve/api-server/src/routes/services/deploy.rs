@@ -30,6 +30,7 @@ use gantry_planner::application::removal::{self, DataConflict};
 use gantry_planner::application::{self, Submission, is_up_to_date, order, ports, references};
 use gantry_planner::volume::pin::{self, Origin, PinError};
 use gantry_planner::{Ids, State, find, validate};
+use gantry_rbac::confinement::{Confinement, Level};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
@@ -74,7 +75,7 @@ pub async fn check(
     principal: Principal,
     CheckDeployment { name, body }: CheckDeployment,
 ) -> Result<DeployResponse, ApiError> {
-    let state = state(&daemon).await?;
+    let (state, principal) = (state(&daemon).await?, confined(principal, &name, &body));
     Admission::new(&daemon, &principal, &state, &name, Source::Client, true).deploy(body).await
 }
 
@@ -84,8 +85,15 @@ pub async fn submit(
     principal: Principal,
     SubmitDeployment { name, body }: SubmitDeployment,
 ) -> Result<DeployResponse, ApiError> {
-    let state = daemon.cluster.state().await?;
+    let (state, principal) = (daemon.cluster.state().await?, confined(principal, &name, &body));
     Admission::new(&daemon, &principal, &state, &name, Source::Client, false).deploy(body).await
+}
+
+/// Confines the principal if it installs a template. That can only take permissions away.
+fn confined(principal: Principal, name: &str, request: &DeployRequest) -> Principal {
+    let (application, domain, allowed) = (name.to_owned(), String::new(), Vec::new());
+    let confinement = Confinement { level: Level::Template, application, domain, allowed };
+    principal.confined(request.is_template.then(|| confinement.into()))
 }
 
 /// Builds the 409 error for a deployment that the leader rejected. Either another deployment is in progress,
@@ -271,6 +279,7 @@ impl<'a> Admission<'a> {
         let Self { daemon, principal, name, .. } = self;
         set_defaults(self.before, name, &mut request);
         check_request(name, &request)?;
+        admission::confinement::check_deployment(principal, name, !request.faults.is_empty())?;
         self.choose_team(&mut request)?;
         self.run(&request).await?;
         if !self.is_dry_run {
@@ -437,6 +446,9 @@ impl<'a> Admission<'a> {
             let wanted = &request.services[key];
             let admitted =
                 self.service(key, wanted.clone()).map_err(about(ObjectKind::Service, &wanted.spec.name));
+            if admitted.is_err() {
+                self.principal.audit_event.keep_target();
+            }
             if let Err(error) = refusals.record(admitted) {
                 return refusals.finish(Err(error));
             }
