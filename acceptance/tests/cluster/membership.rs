@@ -9,6 +9,7 @@ use acceptance::wait;
 pub const CASES: &[Case<Nodes>] = &[
     case("a_manager_leaves_and_is_removed", a_manager_leaves_and_is_removed),
     full("it_joins_again_by_the_printed_line_and_works", it_joins_again_by_the_printed_line_and_works),
+    full("a machine that has the name of another node joins under its own", same_hostname),
 ];
 
 /// Makes the third node leave and removes it from the cluster.
@@ -69,4 +70,26 @@ fn it_joins_again_by_the_printed_line_and_works(nodes: &Nodes) {
     });
     nodes.docker(3).ok("rm -f from-worker");
     docker.ok("rm -f from-manager");
+}
+
+fn same_hostname(nodes: &Nodes) {
+    leave(nodes);
+    let (cli, name) = (nodes.cli(1), nodes.hostname(3));
+    cli.ok(&format!("node update --name {name} {}", nodes.hostname(2)));
+    let token = cli.ok("swarm join-token -q worker");
+    nodes.docker(3).ok(&format!("swarm join --token {token} {}:2377", nodes.address(1)));
+    let own = format!("{name}-{}", &nodes.docker(3).ok("info --format {{.Swarm.NodeID}}")[..6]);
+    wait::until("an alert says so", WAIT_TIMEOUT, || {
+        let alerts = cli.try_run(["status"]).out;
+        wait::that(alerts.contains(&format!("NodeNameDiffers: {own}")), alerts)
+    });
+    assert!(cli.fails(&format!("node update --name {name} {own}")).err.contains("has the name"));
+    for (number, name) in [(2, name), (3, own)] {
+        let place =
+            format!("--mode global --constraint node.hostname=={name} -e NODE={{{{.Node.Hostname}}}}");
+        cli.ok(&format!("service create --name on-{number} {place} {}", image(nodes)));
+        assert_eq!(cli.ok(&format!("service ps -q on-{number}")).lines().count(), 1);
+        let container = nodes.docker(number).ok(&format!("ps -q --filter name=on-{number}"));
+        assert_eq!(nodes.docker(number).ok_args(&["exec", &container, "sh", "-c", "echo $NODE"]), name);
+    }
 }

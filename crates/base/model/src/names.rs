@@ -40,8 +40,12 @@ pub struct InvalidName {
     longest: usize,
 }
 
-/// Validates the name of a QoS class, fault, owner or maintenance window, by the rules for config names.
-pub(crate) fn check_short_name(name: &str, longest: usize) -> Result<(), InvalidName> {
+/// Validates the name of a QoS class, fault, team, node or maintenance window, by the rules for config names.
+///
+/// # Errors
+///
+/// Fails if the name is longer than `longest`, or has other characters than a config's.
+pub fn check_short_name(name: &str, longest: usize) -> Result<(), InvalidName> {
     let bytes = name.as_bytes();
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
     let has_ends = [bytes.first(), bytes.last()].iter().all(|end| end.is_some_and(u8::is_ascii_alphanumeric));

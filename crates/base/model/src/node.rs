@@ -214,7 +214,7 @@ pub struct Connectivity {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeSpec {
-    /// Optional node name.
+    /// The name that an administrator has given the node, if any. It replaces the hostname in the description.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// User-defined key-value metadata.
@@ -254,8 +254,11 @@ string_enum! {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeDescription {
-    /// The node's hostname.
+    /// The node's name, which is its hostname unless another node had that first, or it has changed on a worker.
     pub hostname: String,
+    /// The hostname that the node reports, if that is not its name. Set by the leader.
+    #[serde(rename = "GantryReportedHostname", skip_serializing_if = "String::is_empty")]
+    pub reported_hostname: String,
     /// Operating system and CPU architecture.
     pub platform: NodePlatform,
     /// Total resource capacity.

@@ -130,7 +130,7 @@ pub struct IngressState {
 pub struct MeshNode {
     /// Node ID.
     pub id: NodeId,
-    /// Hostname, for diagnostics.
+    /// The node's name.
     #[serde(default)]
     pub hostname: String,
     /// Node index, from 1 to [`MAX_MESH_NODES`]. It is unique in the cluster and stable while the node is a

@@ -89,6 +89,9 @@ pub struct Manager {
     membership: Arc<Mutex<()>>,
     /// Held while building a session message for a node.
     dispatch_lock: Arc<Mutex<()>>,
+    /// Held while a node is given its name, by the hash of its hostname. A single lock would let only one node join
+    /// at a time.
+    naming: Arc<[Mutex<()>; 32]>,
     events: tokio::sync::broadcast::Sender<events::ClusterEvent>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -133,6 +136,7 @@ impl Manager {
                 capacity: Arc::default(),
                 membership: Arc::default(),
                 dispatch_lock: Arc::default(),
+                naming: Arc::default(),
                 events: config.events,
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),

@@ -67,6 +67,7 @@ impl Description {
             },
             tls_info: TlsInfo::default(),
             csi_info: Vec::new(),
+            reported_hostname: String::new(),
         }
     }
 }

@@ -21,7 +21,7 @@
 //! - `images`: [`image_distribution`].
 //! - `tenancy`: [`offer`], [`qos_class`], [`team`].
 //! - `nodes`: [`clock`], [`failure_detector`], [`lease`], [`maintenance`], [`manager_replacement`],
-//!   [`membership`], [`node_pool`], [`node_rollout`], [`rebalance`], [`upgrade`].
+//!   [`membership`], [`node_name`], [`node_pool`], [`node_rollout`], [`rebalance`], [`upgrade`].
 //! - `security`: [`acme`], [`revocation`].
 //!
 //! # Examples
@@ -66,8 +66,8 @@ mod workloads;
 pub use collections::{number_set, radix, table};
 pub use images::image_distribution;
 pub use nodes::{
-    clock, failure_detector, lease, maintenance, manager_replacement, membership, node_pool, node_rollout,
-    rebalance, upgrade,
+    clock, failure_detector, lease, maintenance, manager_replacement, membership, node_name, node_pool,
+    node_rollout, rebalance, upgrade,
 };
 pub use planning::{affinity, plan, reservation, subnet};
 pub use requests::{edit, error, find, kinds, reserved_ports, validate, write};

@@ -6,6 +6,7 @@ pub mod lease;
 pub mod maintenance;
 pub mod manager_replacement;
 pub mod membership;
+pub mod node_name;
 pub mod node_pool;
 pub mod node_rollout;
 pub mod rebalance;

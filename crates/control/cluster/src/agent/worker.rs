@@ -113,6 +113,12 @@ impl Worker {
         let before = self.before.as_ref().and_then(|before| before.assignment.overlay.as_ref());
         if let Some(overlay) = assignment.overlay.as_ref().filter(|overlay| before != Some(overlay)) {
             self.agent.shared.config.executor.learn_overlay(overlay.clone()).await;
+            // Templates must give the same volume names here as on the managers.
+            if let Some(own) =
+                overlay.ingress.iter().flat_map(|it| &it.nodes).find(|it| it.id == overlay.node_id)
+            {
+                self.hostname.clone_from(&own.hostname);
+            }
         }
         let networks = &assignment.networks;
         if self.before.as_ref().is_none_or(|before| before.assignment.networks != *networks) {

@@ -26,10 +26,12 @@ use gantry_model::volume_standby::StandbyReport;
 use gantry_planner::failure_detector::judge_data_path;
 use gantry_planner::lease::LEASE_DURATION;
 use gantry_planner::{
-    AffectedNodes, Assignment, Change, Object, Revision, cluster_volume, usage, volume_move, volume_standby,
+    AffectedNodes, Assignment, Change, Object, Revision, cluster_volume, node_name, usage, volume_move,
+    volume_standby,
 };
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
@@ -142,7 +144,19 @@ impl Manager {
                 None,
             ));
         }
+        let is_named =
+            state.node(&subject.node_id).is_some_and(|it| it.description.hostname == description.hostname);
+        let hash = BuildHasherDefault::<DefaultHasher>::default()
+            .hash_one(description.hostname.to_ascii_lowercase());
+        let _naming = match is_named {
+            true => None,
+            false => Some(self.naming[usize::from(hash.to_le_bytes()[0]) % self.naming.len()].lock().await),
+        };
         self.change_node(&subject.node_id, |node| {
+            let hostname = node_name::choose(&self.store.read(), node, &description.hostname);
+            let reported_hostname =
+                Some(description.hostname.clone()).filter(|it| *it != hostname).unwrap_or_default();
+            let description = NodeDescription { hostname, reported_hostname, ..description.clone() };
             let same = node.status.state == NodeState::Ready
                 && node.description == description
                 && node.status.addr == request.addr
@@ -151,7 +165,7 @@ impl Manager {
             node.status.message = String::new();
             node.status.addr = request.addr.clone();
             node.data_path_addr = request.data_path_addr.clone();
-            node.description = description.clone();
+            node.description = description;
             !same
         })
         .await
@@ -584,7 +598,7 @@ impl Dispatcher for DispatcherService {
         self.manager.sessions.dismiss(&subject.node_id);
         let changed = self.manager.change_node(&subject.node_id, |node| {
             node.status.state = NodeState::Down;
-            node.status.message = "the node left the swarm".into();
+            node.status.message = node_name::LEFT_MESSAGE.into();
             true
         });
         changed.await.map_err(|e| self.manager.refused(e))?;

@@ -17,6 +17,7 @@ mod labels;
 mod live_migration;
 mod maintenance;
 mod networks;
+mod node_names;
 mod node_pools;
 mod offers;
 mod ports;

@@ -39,6 +39,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().filter_map(|node| incomplete_drain(&state, node)));
         alerts.extend(nodes.iter().flat_map(|node| paths(&state, node)));
         alerts.extend(nodes.iter().filter_map(clock));
+        alerts.extend(nodes.iter().filter_map(other_hostname));
         alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));
         alerts.extend(monitor.alerts.certificates.lock().evaluate(
             &state,
@@ -129,6 +130,18 @@ pub fn failures(monitor: &Monitor) -> Vec<(String, usize)> {
         .persistent_services()
         .map(|service| (service.spec.name.clone(), loops.failures(&service.id)))
         .collect()
+}
+
+fn other_hostname(node: &Node) -> Option<Alert> {
+    let (name, reported) = (name(node), &node.description.reported_hostname);
+    (!reported.is_empty() && node.spec.name.is_empty()).then(|| {
+        Alert::new("NodeNameDiffers", Severity::Warning, name)
+            .summary(format!(
+                "Node {name} reports the hostname {reported:?}. Another node has that name, or it is a worker, which \
+                 cannot rename itself."
+            ))
+            .advice(format!("If you expect this, choose or confirm its name: `gantry node update --name {name} {name}`"))
+    })
 }
 
 fn name(node: &Node) -> &str {

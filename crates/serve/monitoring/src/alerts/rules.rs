@@ -34,6 +34,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("JobLate", "A job's run has not started on time"),
     ("JobTraceFails", "The daemon cannot write to the `job-trace` destination"),
     ("ClockSkew", "A node's clock differs from the cluster's by more than 5 seconds"),
+    ("NodeNameDiffers", "A node does not have its hostname as its name, and no administrator has named it"),
     ("ContainerFails", "A standalone container is in a crash loop. The alert fires when the container's restart count reaches the limit"),
     ("ContainerUnhealthy", "A standalone container is failing its health check"),
     ("OutOfMemory", "The OOM killer has killed a process in a running container in the last 10 minutes"),

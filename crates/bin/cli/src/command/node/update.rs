@@ -29,6 +29,9 @@ pub struct Arguments {
     /// Move the node's volumes and their services to other nodes before draining
     #[arg(long)]
     move_volumes: bool,
+    /// Give the node this name instead of its hostname
+    #[arg(long)]
+    name: Option<String>,
     /// Role of the node ("worker", "manager")
     #[arg(long)]
     role: Option<String>,
@@ -141,6 +144,9 @@ fn apply(arguments: &Arguments, spec: &mut NodeSpec) -> Result<()> {
                 "invalid role {other:?}, only worker and manager are supported"
             )));
         }
+    }
+    if let Some(name) = &arguments.name {
+        spec.name.clone_from(name);
     }
     spec.labels.extend(syntax::map(&arguments.label_add));
     for label in &arguments.label_rm {
