@@ -15,6 +15,7 @@ pub const CASES: &[Case<Nodes>] = &[
     full("default middlewares hold while a daemon and its router restart", restarts),
     full("Traefik labels refer to other containers of the application", references),
     full("an application's own proxy takes over port 80", own_proxy),
+    full("only the chosen nodes serve routes, also for tasks on the others", ingress_nodes),
 ];
 
 const COMPOSE: &str = "name: edge
@@ -180,4 +181,26 @@ fn own_proxy(nodes: &Nodes) {
         served_by("version=proxy");
     }
     cli.ok("down -p shop");
+}
+
+fn ingress_nodes(nodes: &Nodes) {
+    let cli = nodes.cli(1);
+    let place = format!("--replicas 2 --constraint node.hostname=={}", nodes.hostname(3));
+    cli.ok(&format!("service create --name web {place} -l gantry.http.host=web.test {}", image(nodes)));
+    answers(nodes, "web.test");
+    cli.ok(&format!("node update --label-add ingress=true {}", nodes.hostname(2)));
+    assert!(
+        cli.try_run(["ingress", "update", "--constraint", "node.labels.typo==true"])
+            .err
+            .contains("no node meets")
+    );
+    cli.ok("ingress update --constraint node.labels.ingress==true");
+    wait::until("only node 2 answers", WAIT_TIMEOUT, || {
+        let served = [1, 2, 3].map(|node| ask(nodes, node, "web.test", "").is_ok());
+        wait::that(served == [false, true, false], format!("{served:?}"))
+    });
+    cli.ok("service update --force web");
+    ask(nodes, 2, "web.test", "").expect("an answer from a new task");
+    cli.ok_args(&["ingress", "update", "--constraint", ""]);
+    answers(nodes, "web.test");
 }

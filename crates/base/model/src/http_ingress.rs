@@ -36,6 +36,9 @@ pub struct HttpIngressService {
     pub name: String,
     /// Routing labels.
     pub labels: BTreeMap<String, String>,
+    /// On a node that gets no labels because it serves no routes, the container ports that the labels name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub relayed_ports: Vec<u16>,
     /// The application (stack) that the service belongs to. Empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub application: String,
@@ -106,6 +109,20 @@ impl HttpIngressService {
     /// or 80 if the service declares no ports.
     pub fn port(&self, asked: Option<u16>) -> u16 {
         asked.or_else(|| self.ports.first().copied()).unwrap_or(DEFAULT_PORT)
+    }
+
+    /// Returns what a node needs that serves no routes, but relays the requests of other nodes to its tasks. The
+    /// labels are left out, because they may have password hashes and tokens.
+    #[must_use]
+    pub fn without_routes(&self) -> Self {
+        let ports = self.labels.iter().filter(|(key, _)| {
+            *key == "gantry.http.port" || key.to_ascii_lowercase().ends_with(".loadbalancer.server.port")
+        });
+        let mut relayed_ports: Vec<u16> = ports.filter_map(|(_, port)| port.trim().parse().ok()).collect();
+        if relayed_ports.is_empty() && self.has_routes() {
+            relayed_ports.push(self.port(None));
+        }
+        Self { labels: BTreeMap::new(), relayed_ports, ..self.clone() }
     }
 
     /// Returns whether the service has routing labels.

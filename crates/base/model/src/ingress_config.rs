@@ -11,7 +11,7 @@ pub const DEFAULT_NAME: &str = "default";
 /// The options of a middleware. The keys are those of the labels below `traefik.http.middlewares.NAME`.
 pub type MiddlewareOptions = BTreeMap<String, String>;
 
-/// Settings that apply to the reverse proxy of every node.
+/// Settings that apply to the reverse proxy of every ingress node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
 pub struct IngressConfig {
@@ -26,6 +26,9 @@ pub struct IngressConfig {
     pub https_redirect: HttpsRedirect,
     /// Whether Traefik labels take effect without `traefik.enable=true`.
     pub exposed_by_default: bool,
+    /// Placement constraints that select the nodes that serve routes. Only those get the certificates, their private
+    /// keys and the routing labels. Empty selects all nodes.
+    pub constraints: Vec<String>,
     /// Middlewares that any route can use, by lowercase name. Options are written as in Traefik's labels,
     /// such as `{"ipallowlist.sourcerange": "10.0.0.0/8"}`.
     pub middlewares: BTreeMap<String, MiddlewareOptions>,
@@ -41,6 +44,7 @@ impl Default for IngressConfig {
             https: EntryPointConfig::default(),
             https_redirect: HttpsRedirect::Off,
             exposed_by_default: true,
+            constraints: Vec::new(),
             middlewares: BTreeMap::new(),
             servers_transports: BTreeMap::new(),
         }

@@ -121,9 +121,11 @@ struct State {
 }
 
 impl DesiredRouterState {
-    /// Returns whether any service has routes or scales up from zero on demand.
+    /// Returns whether any service has routes, gets requests through other nodes, or scales up from zero on demand.
     fn needs_router(&self) -> bool {
-        self.services.values().any(|service| service.has_routes() || service.wakes)
+        self.services
+            .values()
+            .any(|service| service.has_routes() || !service.relayed_ports.is_empty() || service.wakes)
     }
 }
 
@@ -321,11 +323,12 @@ impl HttpIngress {
     /// service has no task that accepts requests.
     pub fn served_ports(&self, id: &ServiceId) -> Vec<u16> {
         let wanted = self.wanted.lock();
-        let Some(service) =
-            wanted.services.get(id).filter(|it| it.has_routes() && !it.tasks.is_empty()).cloned()
-        else {
+        let Some(service) = wanted.services.get(id).filter(|it| !it.tasks.is_empty()).cloned() else {
             return Vec::new();
         };
+        if !service.has_routes() {
+            return service.relayed_ports.clone();
+        }
         let (config, services) = (wanted.config.clone(), Vec::from_iter(wanted.services.values().cloned()));
         drop(wanted);
         let parsed = labels::read(&service, &NamedMiddlewares::new(&config, services.iter().map(|it| &**it)));

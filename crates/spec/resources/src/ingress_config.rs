@@ -1,5 +1,6 @@
 //! The `ingress-config` kind. Its spec is defined in `gantry_model`, because the reverse proxy reads it.
 
+use crate::constraint::Constraints;
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::ingress_config::{DEFAULT_NAME, IngressConfig};
 use serde_json::Value;
@@ -18,6 +19,14 @@ impl Resource for IngressConfig {
             return Err(FieldError::new("name", format!("must be {DEFAULT_NAME}")));
         }
         let config: Self = from_value(spec)?;
+        if !Constraints::parse(&config.constraints)
+            .map_err(|it| FieldError::new("Constraints", it))?
+            .are_trusted()
+        {
+            let reason =
+                "expected node.labels.KEY, node.role, node.hostname or node.id, which a worker cannot forge";
+            return Err(FieldError::new("Constraints", reason));
+        }
         check_names("Middlewares", config.middlewares.keys())?;
         check_names("ServersTransports", config.servers_transports.keys())?;
         for (field, entry_point) in [("HTTP", &config.http), ("HTTPS", &config.https)] {

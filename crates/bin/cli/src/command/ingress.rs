@@ -89,6 +89,9 @@ pub struct Update {
     /// Serve Traefik labels without traefik.enable=true
     #[arg(long, value_name = "BOOL")]
     exposed_by_default: Option<bool>,
+    /// Serve routes only on the nodes that meet all of these constraints, such as node.labels.ingress==true
+    #[arg(long, value_delimiter = ',')]
+    constraint: Option<Vec<String>>,
 }
 
 impl Ingress {
@@ -142,6 +145,9 @@ impl Update {
                 entry_point.proxy_protocol = networks("--proxy-protocol", list)?;
             }
             entry_point.as_default = self.as_default.unwrap_or(entry_point.as_default);
+        }
+        if let Some(list) = self.constraint {
+            config.constraints = list.into_iter().filter(|it| !it.is_empty()).collect();
         }
         config.exposed_by_default = self.exposed_by_default.unwrap_or(config.exposed_by_default);
         config.https_redirect = match self.https_redirect.as_deref() {

@@ -10,7 +10,7 @@ mod traffic;
 mod volume_moves;
 
 pub use crate::status::serves;
-pub use http_ingress::ingress_config;
+pub use http_ingress::{ingress_config, is_ingress_node};
 pub use mesh::MESH_VNI;
 pub use rbac::RbacRecords;
 
@@ -43,7 +43,7 @@ pub struct Assignment {
     /// The node's tasks. Terminated tasks are included while they remain in the task history, because the
     /// agent removes every container whose task is not listed.
     pub tasks: Vec<Shared<Task>>,
-    /// Secrets used by non-terminal tasks, plus the HTTP ingress certificates.
+    /// Secrets used by non-terminal tasks, plus the certificates on an ingress node.
     pub secrets: Vec<Shared<Secret>>,
     /// Configs used by non-terminal tasks, plus ACME challenge responses.
     pub configs: Vec<Shared<Config>>,
@@ -279,7 +279,12 @@ impl Assigner {
             containers().flat_map(|c| &c.secrets).map(|s| &s.secret_id).collect();
         let mut configs: BTreeSet<&ConfigId> =
             containers().flat_map(|c| &c.configs).map(|c| &c.config_id).collect();
-        if !self.http_ingress.is_empty() {
+        let is_ingress = (self.ingress_config.as_ref())
+            .is_none_or(|config| self.state.node(node).is_some_and(|node| is_ingress_node(config, node)));
+        let routed = self.http_ingress.values();
+        let http_ingress =
+            routed.map(|it| if is_ingress { it.clone() } else { it.without_routes().into() }).collect();
+        if is_ingress && !self.http_ingress.is_empty() {
             let certificates = self.state.secrets().iter();
             let certificates = certificates.filter(|s| s.spec.labels.contains_key(CERTIFICATE_LABEL));
             secrets.extend(certificates.map(|secret| &secret.id));
@@ -299,8 +304,8 @@ impl Assigner {
                 .filter_map(|id| self.state.network(id).filter(|network| network.is_of_nodes()))
                 .map(|network| network.network.clone())
                 .collect(),
-            http_ingress: self.http_ingress.values().cloned().collect(),
-            ingress_config: self.ingress_config.clone(),
+            http_ingress,
+            ingress_config: self.ingress_config.clone().filter(|_| is_ingress),
             rbac: self.rbac.clone(),
             volume_moves: self.volume_moves.for_node(node),
             standbys: self.standbys.for_node(node),

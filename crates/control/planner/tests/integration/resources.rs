@@ -55,6 +55,46 @@ fn an_unreadable_ingress_configuration_is_not_ignored() {
 }
 
 #[test]
+fn only_ingress_nodes_get_private_keys_and_routing_labels() {
+    let mut world = World::new(2);
+    let mut secret = gantry_model::secret::Secret {
+        id: gantry_model::id::SecretId::parse("key").unwrap(),
+        ..Default::default()
+    };
+    secret.spec.labels.insert("gantry.http.certificate".into(), "marker".into());
+    world.apply(&[Change::create(gantry_planner::Object::Secret(Box::new(secret)))]);
+    let mut spec = replicated("web", 0);
+    spec.labels.extend(
+        [("host", "a.test"), ("users", "marker"), ("port", "81")]
+            .map(|(key, value)| (format!("gantry.http.{key}"), value.into())),
+    );
+    world.create(spec);
+    let put = |world: &mut World, constraint: &str| {
+        let spec =
+            json!({"Constraints": [constraint], "Middlewares": {"login": {"basicauth.users": "marker"}}});
+        let mut resource = RawResource::new("ingress-config", "default", &spec);
+        resource.metadata.id = world.ids.resource();
+        kinds::put(&world.state, &resource, PutMode::Apply, world.now).map(|changes| world.write(changes))
+    };
+    let markers = |world: &mut World| {
+        world.step();
+        [1, 2].map(|number| {
+            let assignment =
+                gantry_planner::assignment::assignment(&world.state, &crate::world::node(number));
+            let routed = &assignment.http_ingress[0];
+            assert!(routed.has_routes() || routed.relayed_ports == [81]);
+            json!(assignment).to_string().matches("marker").count()
+        })
+    };
+    assert_eq!(markers(&mut world), [2, 2]);
+    assert!(put(&mut world, "engine.labels.ingress==true").unwrap_err().to_string().contains("cannot forge"));
+    put(&mut world, "node.labels.ingress==true").unwrap();
+    assert_eq!(markers(&mut world), [0, 0]);
+    world.change_node(2, |node| drop(node.spec.labels.insert("ingress".into(), "true".into())));
+    assert_eq!(markers(&mut world), [0, 3]);
+}
+
+#[test]
 fn a_write_with_an_old_version_or_of_a_managed_kind_is_refused() {
     let mut world = World::new(1);
     world.put("quota", "a", "cpu=1").unwrap();

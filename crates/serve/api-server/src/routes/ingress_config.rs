@@ -10,7 +10,7 @@ use gantry_model::http_ingress::{HttpIngressService, uses_http_ingress};
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::service::ServiceSpec;
 use gantry_planner::State;
-use gantry_planner::assignment::{http_ingress_services, ingress_config};
+use gantry_planner::assignment::{http_ingress_services, ingress_config, is_ingress_node};
 use gantry_resources::{RawResource, Resource};
 use gantry_router::labels::{self, NamedMiddlewares};
 
@@ -22,9 +22,13 @@ async fn check(
     daemon: Shared,
     CheckIngressConfig { body }: CheckIngressConfig,
 ) -> Result<IngressCheck, ApiError> {
-    let services = http_ingress_services(&*state(&daemon).await?);
+    let state = state(&daemon).await?;
+    let services = http_ingress_services(&state);
     let named = NamedMiddlewares::new(&body, services.iter().map(|service| &**service));
-    let (invalid_middlewares, warnings) = named.check_shared();
+    let (invalid_middlewares, mut warnings) = named.check_shared();
+    if !body.constraints.is_empty() && !state.nodes().iter().any(|node| is_ingress_node(&body, node)) {
+        warnings.push(format!("no node meets {}, so no route is served", body.constraints.join(" and ")));
+    }
     Ok(IngressCheck { invalid_middlewares, warnings })
 }
 

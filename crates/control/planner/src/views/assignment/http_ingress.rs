@@ -4,6 +4,7 @@ use super::mesh::{addresses_of, gateway_addresses};
 use super::network::is_fallback;
 use super::traffic::TrafficSplit;
 use crate::allocator::declared_ports;
+use crate::constraint::Constraints;
 use crate::staging::strategy;
 use crate::state::State;
 use crate::status::serves;
@@ -11,6 +12,7 @@ use crate::subnet::address_of;
 use crate::table::Keyed;
 use gantry_model::http_ingress::{self, Candidate, HttpIngressService, HttpIngressTask};
 use gantry_model::ingress_config::{DEFAULT_NAME, EntryPointConfig, IngressConfig};
+use gantry_model::node::Node;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::shared::Shared;
@@ -24,7 +26,7 @@ pub type HttpIngressServices = BTreeMap<String, Shared<HttpIngressService>>;
 /// Returns the cluster's ingress configuration, or `None` if it has none.
 ///
 /// A stored configuration that does not parse may have restricted access. It is replaced by one with an
-/// undefined default middleware, for which the reverse proxies disable all HTTP routes.
+/// undefined default middleware, for which the reverse proxies disable all HTTP routes, and which only managers get.
 pub fn ingress_config(state: &State) -> Option<Shared<IngressConfig>> {
     let config =
         match state.resources().of_kind(IngressConfig::KIND).get(DEFAULT_NAME)?.typed::<IngressConfig>() {
@@ -32,10 +34,16 @@ pub fn ingress_config(state: &State) -> Option<Shared<IngressConfig>> {
             Err(_) => {
                 let middlewares = vec!["invalid-ingress-config".to_owned()];
                 let http = EntryPointConfig { middlewares, ..EntryPointConfig::default() };
-                IngressConfig { https: http.clone(), http, ..IngressConfig::default() }
+                let constraints = vec!["node.role==manager".to_owned()];
+                IngressConfig { https: http.clone(), http, constraints, ..IngressConfig::default() }
             }
         };
     Some(config.into())
+}
+
+/// Returns whether a node serves routes under this configuration.
+pub fn is_ingress_node(config: &IngressConfig, node: &Node) -> bool {
+    Constraints::parse(&config.constraints).is_ok_and(|constraints| constraints.met_by(node))
 }
 
 /// Returns whether the ingress configuration was written or removed between two states.
@@ -130,6 +138,7 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
         id: service.id.clone(),
         name,
         labels: if is_servicesed { labels } else { BTreeMap::new() },
+        relayed_ports: Vec::new(),
         application,
         aliases,
         ports: declared_ports(&service.spec),

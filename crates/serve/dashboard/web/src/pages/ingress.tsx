@@ -14,6 +14,7 @@ interface Config {
   HTTPS?: EntryPoint;
   HTTPSRedirect?: string;
   ExposedByDefault?: boolean;
+  Constraints?: string[];
   Middlewares?: Record<string, Record<string, string>>;
   ServersTransports?: Record<string, object>;
 }
@@ -36,6 +37,7 @@ export function Ingress() {
         <>
           <Card title="Defaults">
             <Facts facts={[
+              ["Nodes", config.Constraints?.join(", ") || "All"],
               ["Redirect to HTTPS", config.HTTPSRedirect ?? "off"],
               ["traefik.enable", config.ExposedByDefault === false ? "Required" : "Optional"],
               ["Servers transports", Object.keys(config.ServersTransports ?? {}).join(", ")],
