@@ -6,6 +6,8 @@ use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
 use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
 
 pub const CASES: &[Case<Fixture>] = &[
     case("an administrator picks up nothing that a team has created first", planted),
@@ -15,6 +17,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("someone who works alone never meets teams", alone),
     full("a team is removed only when it owns nothing", removal),
     full("a container does not join one that has got access to the host since", companions),
+    full("a team at its limits on a node harms only itself", limits),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -225,4 +228,43 @@ fn companions(site: &Fixture) {
     user.ok(&up(site, file));
     root.ok("service update --cap-add SYS_ADMIN app_main");
     shows(&root, "service ps --no-trunc app_side", "it has got access to the host");
+}
+
+fn limits(site: &Fixture) {
+    let (shop, blog, root) = (member(site, "shop"), member(site, "blog"), site.cli(1));
+    root.ok("team update shop --limit objects=2 --limit networks=1 --limit secret-bytes=10k");
+    for (line, most) in [
+        (format!("create --name NAME {IMAGE}"), 2),
+        ("volume create NAME".into(), 2),
+        ("network create NAME".into(), 1),
+    ] {
+        (0..most).for_each(|number| drop(shop.ok(&line.replace("NAME", &format!("shop-{number}")))));
+        has(&shop.fails(&line.replace("NAME", "more")).err, &["on this node, but its limit is"]);
+        blog.ok(&line.replace("NAME", "more"));
+    }
+
+    let place = format!("--replicas 3 --constraint node.hostname=={}", site.hostname(2));
+    for (client, name) in [(&shop, "shop"), (&blog, "blog")] {
+        succeeds(&client.with_input(&format!("secret create {name} -"), b"marker"));
+        client.ok(&format!("{SERVICE} --name {name} {place} --secret {name} {IMAGE}"));
+    }
+    shows(&shop, "service ps --no-trunc shop", "--limit secret-bytes=");
+    running(site, 1, "blog", 3);
+    root.ok("team update shop --limit secret-bytes=");
+    running(site, 1, "shop", 3);
+
+    root.ok("team update shop --limit connections=4");
+    let watch = || {
+        let mut stream = UnixStream::connect(shop.socket()).expect("a connection");
+        stream.write_all(b"GET /events HTTP/1.1\r\nHost: a\r\n\r\n").expect("a request");
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).expect("a response");
+        status.ends_with(b"200").then_some(stream)
+    };
+    let watches = Vec::from_iter((0..6).filter_map(|_| watch()));
+    assert_eq!(watches.len(), 4);
+    has(&shop.get("containers/json").expect_err("a refusal"), &["--limit connections="]);
+    blog.ok("ps");
+    drop(watches);
+    shows(&shop, "ps -a", "shop-0");
 }

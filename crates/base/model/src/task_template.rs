@@ -6,7 +6,7 @@
 
 use crate::container::Mount;
 use crate::service::{ContainerSpec, ServiceSpec};
-use crate::template::{Error, Functions, Template};
+use crate::template::{Budget, Error, Functions, Template};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,9 +23,18 @@ pub struct TemplateError {
     pub source: Error,
 }
 
-/// The values that templates can refer to.
-#[derive(Debug, Clone)]
-pub struct TaskValues(Value);
+/// The budget for all templates in a spec. Linux allows about as much for the environment and arguments of a process.
+const SPEC_BUDGET_MIB: usize = 2;
+/// The budget for all templated secrets and configs of a task.
+const FILES_BUDGET_MIB: usize = 16;
+
+/// The values that the templates of one task can refer to.
+#[derive(Debug)]
+pub struct TaskValues {
+    values: Value,
+    for_spec: Budget,
+    for_files: Budget,
+}
 
 /// The service, node and task properties that templates can use.
 #[derive(Debug, Clone, Copy)]
@@ -53,7 +62,7 @@ pub struct TemplateInput<'a> {
 impl TaskValues {
     /// Builds the template values for a task.
     pub fn from_input(facts: &TemplateInput<'_>) -> Self {
-        Self(json!({
+        let values = json!({
             "Service": {"ID": facts.service_id, "Name": facts.service_name, "Labels": facts.service_labels},
             "Node": {
                 "ID": facts.node_id,
@@ -61,7 +70,8 @@ impl TaskValues {
                 "Platform": {"OS": facts.platform.0, "Architecture": facts.platform.1},
             },
             "Task": {"ID": facts.task_id, "Name": facts.task_name, "Slot": facts.slot},
-        }))
+        });
+        Self { values, for_spec: Budget::new(SPEC_BUDGET_MIB), for_files: Budget::new(FILES_BUDGET_MIB) }
     }
 
     /// Expands a template.
@@ -74,7 +84,8 @@ impl TaskValues {
         if !text.contains("{{") {
             return Ok(text.to_owned());
         }
-        self.expand_with::<Infallible>(text, &|_, _| None)
+        Template::parse(text)
+            .and_then(|it| it.run_with::<Infallible>(&self.values, &|_, _| None, &self.for_spec))
             .map_err(|source| TemplateError { template: text.to_owned(), source })
     }
 
@@ -85,7 +96,7 @@ impl TaskValues {
     /// Fails if the template cannot be parsed or executed, or if a function fails. The error omits the
     /// template text, which may be secret.
     pub fn expand_with<E: Display>(&self, text: &str, functions: Functions<'_, E>) -> Result<String, Error> {
-        Template::parse(text)?.run_with(&self.0, functions)
+        Template::parse(text)?.run_with(&self.values, functions, &self.for_files)
     }
 
     /// Expands the templates in a mount's source, target, volume labels and driver options.
@@ -168,6 +179,16 @@ mod tests {
         ] {
             assert_eq!(values().expand(text).as_deref(), Ok(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn the_templates_of_a_spec_share_one_budget() {
+        let with = |count: usize| {
+            let env = vec![format!("A={}{{{{.Task.Slot}}}}", "a".repeat(100_000)); count];
+            check(&ServiceSpec::default(), &ContainerSpec { env, ..ContainerSpec::default() })
+        };
+        assert!(with(10).is_ok());
+        assert!(with(30).unwrap_err().source.to_string().contains("more than 2 MiB"));
     }
 
     #[test]

@@ -7,6 +7,8 @@
 mod parse;
 mod run;
 
+pub use run::Budget;
+
 use serde_json::Value;
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -28,6 +30,9 @@ pub type Functions<'a, E> = &'a dyn Fn(&str, &[Value]) -> Option<Result<Value, E
 
 /// Key under which a table's column headers are stored in the template data.
 pub const HEADERS_KEY: &str = "_heads";
+
+/// The budget of a template that is executed on its own.
+const DEFAULT_BUDGET_MIB: usize = 32;
 
 /// A parsed template.
 #[derive(Debug)]
@@ -52,7 +57,7 @@ impl Template {
     /// Fails if the template uses an undefined field, variable or function, passes invalid arguments, or
     /// processes more than 32 MiB of data.
     pub fn run(&self, data: &Value) -> Result<String, Error> {
-        self.run_with::<Infallible>(data, &|_, _| None)
+        self.run_with::<Infallible>(data, &|_, _| None, &Budget::new(DEFAULT_BUDGET_MIB))
     }
 
     /// Like [`Template::run`], with additional custom functions.
@@ -60,8 +65,13 @@ impl Template {
     /// # Errors
     ///
     /// Fails in the same cases as [`Template::run`], or if a custom function returns an error.
-    pub fn run_with<E: Display>(&self, data: &Value, functions: Functions<'_, E>) -> Result<String, Error> {
-        run::run(&self.nodes, data, functions)
+    pub fn run_with<E: Display>(
+        &self,
+        data: &Value,
+        functions: Functions<'_, E>,
+        budget: &Budget,
+    ) -> Result<String, Error> {
+        run::run(&self.nodes, data, functions, budget)
     }
 }
 

@@ -51,6 +51,11 @@ pub enum SpecError {
     /// The task has no container spec.
     #[error("task {0} has no container spec")]
     NoContainer(String),
+    /// The secrets and configs are larger than this many MiB.
+    #[error(
+        "the secrets and configs of a task cannot have more than {0} MiB. Put large files into the image or a volume"
+    )]
+    FilesTooLarge(usize),
     /// A template is invalid.
     #[error(transparent)]
     Template(#[from] TemplateError),

@@ -27,8 +27,8 @@ pub(crate) struct Context {
     /// Limits concurrent container starts.
     pub starts: StartLimiter,
     pub claims: Claims,
-    /// Until it is set, teams share nothing.
-    pub sharing: std::sync::OnceLock<crate::Sharing>,
+    /// Until it is set, teams share nothing and have no limits.
+    pub teams: std::sync::OnceLock<Box<dyn crate::TeamPolicy>>,
     /// Canceled on shutdown to stop background tasks.
     pub closing: CancellationToken,
     pub trash: Trash,
@@ -118,7 +118,7 @@ impl Context {
             events,
             starts: StartLimiter::default(),
             claims: Claims::default(),
-            sharing: Default::default(),
+            teams: Default::default(),
             closing: CancellationToken::new(),
             trash,
             run_trash,

@@ -58,9 +58,9 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// Tells the engine which objects teams share. Only the first call has an effect.
-    pub fn set_sharing(&self, sharing: crate::Sharing) {
-        drop(self.context.sharing.set(sharing));
+    /// Tells the engine what teams share, and their limits. Only the first call has an effect.
+    pub fn set_team_policy(&self, policy: Box<dyn crate::TeamPolicy>) {
+        drop(self.context.teams.set(policy));
     }
 
     /// Returns the names of all built-in and plugin drivers of the given kind.

@@ -7,19 +7,23 @@ use crate::context::Context;
 use crate::error::{Conflict, Result};
 use gantry_model::team::{TEAM_LABEL, team_of};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 type Labels = BTreeMap<String, String>;
 
-/// Says whether a team may use an object of another team. The arguments are the team, and the object's kind, name
-/// and labels.
-pub type Sharing = Arc<dyn Fn(&str, &'static str, &str, &Labels) -> bool + Send + Sync>;
+/// What the cluster says about teams.
+pub trait TeamPolicy: Send + Sync {
+    /// Returns whether `team` may use an object of another team, which has this kind, name and labels.
+    fn is_shared(&self, team: &str, kind: &'static str, name: &str, labels: &Labels) -> bool;
+
+    /// Returns how many bytes of secrets and configs the containers of `team` may have on this node, if that is limited.
+    fn file_limit(&self, team: &str) -> Option<u64>;
+}
 
 impl Context {
     /// Fails unless an object with the labels `own` may use the one with the labels `other`.
     pub fn check_team(&self, own: &Labels, kind: &'static str, name: &str, other: &Labels) -> Result<()> {
         let team = team_of(own);
-        let is_shared = || self.sharing.get().is_some_and(|is_shared| is_shared(team, kind, name, other));
+        let is_shared = || self.teams.get().is_some_and(|teams| teams.is_shared(team, kind, name, other));
         if team == team_of(other) || kind == "image" && !other.contains_key(TEAM_LABEL) || is_shared() {
             return Ok(());
         }

@@ -25,7 +25,7 @@ use crate::resource::{Resource, kind_of_data};
 use gantry_http_server::ApiError;
 use gantry_model::secret::DataSpec;
 use gantry_model::team::{TEAM_LABEL, team_of};
-use gantry_rbac::{Kind, Labels, Operation, Verb};
+use gantry_rbac::{Kind, Labels, Limit, Operation, Verb};
 use http::StatusCode;
 use parking_lot::Mutex;
 
@@ -96,6 +96,19 @@ impl<'a> Admission<'a> {
     /// Returns 403 if one of them may not use it.
     pub fn data(&self, kind: Kind, spec: &DataSpec) -> Result<(), ApiError> {
         self.require(&Resource::data(kind, "", spec).operation(Verb::Use))
+    }
+
+    /// Checks that the team may have one more object on this node. `existing` returns the labels of all of its kind.
+    fn check_another<I: IntoIterator<Item = Labels>>(
+        &self,
+        limit: Limit,
+        noun: &str,
+        existing: impl FnOnce() -> I,
+    ) -> Result<(), ApiError> {
+        let limits = self.principal.policy.limits(self.team());
+        // The list is built only if it is read.
+        let existing = std::iter::once_with(existing).flatten();
+        limits.check_another(limit, noun, existing).map_err(|error| ApiError::bad_request(error.to_string()))
     }
 
     fn team(&self) -> &'a str {

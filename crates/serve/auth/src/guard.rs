@@ -50,6 +50,10 @@ pub async fn identify(
     };
     let (abort_handle, is_raw) =
         (request.extensions().get::<AbortHandle>().cloned(), request.extensions().get::<RawSlot>().is_some());
+    if let Some(Err(error)) = abort_handle.as_ref().map(|it| authorizer.connections.admit(it, &principal)) {
+        let error = ApiError::new(StatusCode::TOO_MANY_REQUESTS, error.to_string());
+        return ([(header::CONNECTION, "close")], error).into_response();
+    }
     request.extensions_mut().insert(principal.clone());
     let response = next.run(request).await;
     if principal.policy.entries().is_empty() {

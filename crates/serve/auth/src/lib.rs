@@ -14,7 +14,7 @@
 //! | [`providers`] | OpenID Connect login |
 //! | [`audit_event`], [`audit`] | Audit entries and log files |
 //! | [`sockets`] | Scoped sockets |
-//! | [`streams`] | Termination of streams whose permission was revoked |
+//! | [`streams`] | Limits on connections, and termination of streams whose permission was revoked |
 //! | [`forwarded_identity`] | Identity forwarding to other nodes |
 //! | [`authz_plugins`] | Docker authorization plugins |
 //! | [`registry`] | Access control for the built-in registry |
@@ -54,7 +54,7 @@ pub use resource::PinnedId;
 
 use gantry_http_server::ApiError;
 use gantry_http_server::Server;
-use gantry_rbac::{Operation, Policy, Verb};
+use gantry_rbac::{Labels, Limit, Operation, Policy, Verb};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -102,6 +102,7 @@ pub struct Authorizer {
     guesses: credentials::LoginThrottle,
     providers: providers::Providers,
     streams: streams::Streams,
+    connections: streams::Connections,
     /// The scoped sockets.
     pub sockets: sockets::Sockets,
 }
@@ -116,6 +117,7 @@ impl Authorizer {
             guesses: credentials::LoginThrottle::default(),
             providers: providers::Providers::default(),
             streams: streams::Streams::default(),
+            connections: streams::Connections::default(),
             sockets: sockets::Sockets::new(run_root),
             node,
         }
@@ -163,17 +165,22 @@ pub fn policy(authorizer: &Authorizer) -> Result<Arc<Policy>, ApiError> {
     }
 }
 
-/// Returns what tells the engine which objects teams share.
-pub fn sharing(cluster: &gantry_cluster::Cluster) -> gantry_engine::Sharing {
-    let cluster = cluster.clone();
-    Arc::new(move |team, kind, name, labels| {
+/// Answers the engine's questions about teams from the cluster's policy.
+pub struct ClusterTeams(pub gantry_cluster::Cluster);
+
+impl gantry_engine::TeamPolicy for ClusterTeams {
+    fn is_shared(&self, team: &str, kind: &'static str, name: &str, labels: &Labels) -> bool {
         let name = match kind {
             "image" => admission::image::familiar(name),
             _ => name.to_owned(),
         };
-        let policy = cluster.policy().unwrap_or_default();
+        let policy = self.0.policy().unwrap_or_default();
         kind.parse().is_ok_and(|kind| policy.team_may(team, &Operation::new(Verb::Use, kind, &name, labels)))
-    })
+    }
+
+    fn file_limit(&self, team: &str) -> Option<u64> {
+        self.0.policy().unwrap_or_default().limits(team).get(Limit::SecretBytes)
+    }
 }
 
 /// Returns whether clients must authenticate.

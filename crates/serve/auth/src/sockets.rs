@@ -4,9 +4,11 @@
 //! The directories survive daemon restarts, so a container that mounts a socket's directory sees the new
 //! socket.
 
+use gantry_http_server::MAX_UNTRUSTED_CONNECTIONS;
 use gantry_http_server::listen::Listener;
 use gantry_rbac::Policy;
 use gantry_rbac::record::Socket;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, Permissions};
 use std::io;
@@ -15,7 +17,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::net::UnixListener;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The socket's file name within its directory.
@@ -27,6 +29,9 @@ pub struct Sockets {
     /// The state of each scoped socket, keyed by name. If the socket is open, the value is a guard that stops
     /// the socket's server when dropped. If the socket failed to open, the value is the error.
     open: watch::Sender<BTreeMap<String, Result<DropGuard, ListenError>>>,
+    /// The permits for connections, by the owner of the sockets. A connection that sends no request is not counted
+    /// elsewhere, and a user can create many sockets.
+    permits: Mutex<BTreeMap<String, Arc<Semaphore>>>,
 }
 
 /// A failure to open a scoped socket.
@@ -48,7 +53,7 @@ pub enum SocketPathKind {
 
 impl Sockets {
     pub(crate) fn new(run_root: &Path) -> Self {
-        Self { dir: run_root.join("sockets"), open: watch::Sender::default() }
+        Self { dir: run_root.join("sockets"), open: watch::Sender::default(), permits: Mutex::default() }
     }
 
     /// Returns the host path of the named socket.
@@ -91,13 +96,18 @@ impl Sockets {
                     tracing::debug!(%error, dir = %entry.path().display(), "failed to remove a scoped socket's directory");
                 }
             }
-            for (_, Socket { name, .. }) in policy.all::<Socket>() {
+            for (_, Socket { name, user, .. }) in policy.all::<Socket>() {
                 if open.get(name).is_some_and(Result::is_ok) {
                     continue;
                 }
                 let stop = self.listen(name).map(|listener| {
                     let stop = CancellationToken::new();
-                    serve(Listener::Scoped(listener, name.as_str().into()), stop.clone());
+                    let new = || Arc::new(Semaphore::new(MAX_UNTRUSTED_CONNECTIONS));
+                    let permits = match user.as_str() {
+                        "" => new(),
+                        user => Arc::clone(self.permits.lock().entry(user.to_owned()).or_insert_with(new)),
+                    };
+                    serve(Listener::Scoped(listener, name.as_str().into(), permits), stop.clone());
                     stop.drop_guard()
                 });
                 let stop =

@@ -27,6 +27,7 @@ struct Shared {
     /// shuts down this socket instead.
     socket: OnceLock<Option<OwnedFd>>,
     _permit: Option<OwnedSemaphorePermit>,
+    counter: OnceLock<Arc<()>>,
 }
 
 /// An abort handle that expires when the connection closes or starts its next request.
@@ -44,6 +45,12 @@ impl AbortHandle {
             || matches!(client, Client::Tls(chain, _) if chain.is_empty());
         let place = is_counted.then(|| Arc::clone(places).try_acquire_owned()).transpose().ok()?;
         Some(Self(Arc::new(Shared { _permit: place, ..Shared::default() })))
+    }
+
+    /// Returns a place for a reference that lasts as long as the connection, with which a client's connections can be
+    /// counted.
+    pub fn counter(&self) -> &OnceLock<Arc<()>> {
+        &self.0.counter
     }
 
     /// Makes all pending and future reads and writes fail.

@@ -38,5 +38,5 @@ pub use body::{Json, JsonWithWarnings};
 pub use error::{ApiError, Reply};
 pub use hijack::{Hijack, InputEnd};
 pub use request_context::RequestContext;
-pub use server::{Server, serve};
+pub use server::{MAX_UNTRUSTED_CONNECTIONS, Server, serve};
 pub use service::VersionPrefix;

@@ -68,8 +68,9 @@ pub enum ListenError {
 pub enum Listener {
     /// A Unix socket. Dropping the listener removes the socket file, unless systemd owns the socket.
     Unix(UnixListener, Option<SocketFile>),
-    /// A Unix socket that grants restricted API access (a scoped socket), and that socket's name.
-    Scoped(UnixListener, Arc<str>),
+    /// A Unix socket that grants restricted API access (a scoped socket), that socket's name, and the permits
+    /// for its connections, which it may share with other sockets.
+    Scoped(UnixListener, Arc<str>, Arc<tokio::sync::Semaphore>),
     /// TCP with TLS.
     Tls(TcpListener, Acceptors),
     /// Connections that are tunneled through the cluster.

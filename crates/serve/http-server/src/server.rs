@@ -27,7 +27,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of untrusted connections per listener. The limit prevents these connections from
 /// exhausting the daemon's file descriptors. A connection is untrusted if it uses a scoped socket, or if it
 /// uses TLS without a client certificate.
-const MAX_UNTRUSTED_CONNECTIONS: usize = 4096;
+pub const MAX_UNTRUSTED_CONNECTIONS: usize = 4096;
 
 /// State shared by all of a daemon's listeners.
 #[derive(Clone)]
@@ -43,7 +43,10 @@ pub struct Server {
 /// Accepts and serves connections until `stop` is canceled.
 pub async fn serve(server: Server, mut listener: Listener, stop: CancellationToken) {
     let Server { router, accepts_tokens, tasks } = server;
-    let places = Arc::new(Semaphore::new(MAX_UNTRUSTED_CONNECTIONS));
+    let places = match &listener {
+        Listener::Scoped(.., places) => Arc::clone(places),
+        _ => Arc::new(Semaphore::new(MAX_UNTRUSTED_CONNECTIONS)),
+    };
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => return,
@@ -106,7 +109,7 @@ async fn accept(
 ) -> std::io::Result<Accepted> {
     match listener {
         Listener::Unix(listener, _) => Ok(Accepted::Unix(listener.accept().await?.0, None)),
-        Listener::Scoped(listener, name) => {
+        Listener::Scoped(listener, name, _) => {
             Ok(Accepted::Unix(listener.accept().await?.0, Some(Arc::clone(name))))
         }
         Listener::Tls(listener, acceptors) => {

@@ -12,7 +12,7 @@
 //! | [`grant`] | Grant syntax, such as `deployer,team=a` |
 //! | [`role`] | Built-in roles and their permission table |
 //! | [`record`] | Stored users, teams, groups, roles, tokens, sockets and providers |
-//! | [`team`] | What a team may use besides its own objects |
+//! | [`team`] | What a team may use besides its own objects, and how much it may have |
 //! | [`confinement`] | Limits for previews and templates |
 //! | [`edit`] | Atomic changes to records, and their invariants |
 //! | [`policy`] | Records compiled for authorization |
@@ -55,7 +55,7 @@ pub use name::InvalidName;
 pub use operation::Operation;
 pub use permissions::Permissions;
 pub use policy::{Identity, Policy};
-pub use terms::{Kind, Verb};
+pub use terms::{Kind, Limit, Verb};
 
 /// An object's labels.
 pub type Labels = std::collections::BTreeMap<String, String>;

@@ -3,7 +3,7 @@
 use crate::rules::Rules;
 use crate::team::Allowance;
 use crate::{Kind, Labels, Operation, Verb};
-use gantry_model::team::TEAM_LABEL;
+use gantry_model::team::{DEFAULT_TEAM, TEAM_LABEL};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,6 +77,11 @@ impl Permissions {
         through(&self.scope, operation.labels, &|labels| {
             through(&self.of_user, labels, &|labels| Some(labels.clone()))
         })
+    }
+
+    /// Returns the first team that the client's grants name, or else the default team.
+    pub fn first_team(&self) -> &str {
+        self.layers().find_map(Rules::first_team).unwrap_or(DEFAULT_TEAM)
     }
 
     /// Returns the label keys that appear in the label restrictions of the client's grants.

@@ -2,7 +2,7 @@
 
 use crate::record::{Entry, Group, Record, RecordType, Role, Socket, Team, Token, User};
 use crate::rules::Rules;
-use crate::team::Allowance;
+use crate::team::{Allowance, Limits};
 use crate::{Kind, Operation, Permissions, Verb, role};
 use gantry_model::team::DEFAULT_TEAM;
 use jiff::Timestamp;
@@ -116,6 +116,11 @@ impl Policy {
             None => operation.kind == Kind::Image,
         };
         is_own || self.teams.get(team).is_some_and(|allowance| allowance.covers(operation))
+    }
+
+    /// Returns the limits of a team.
+    pub fn limits<'p>(&'p self, team: &'p str) -> Limits<'p> {
+        Limits { team, record: self.get(team) }
     }
 
     /// Returns whether the cluster has users. Without users, every API client is treated as root.

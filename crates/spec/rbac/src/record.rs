@@ -1,13 +1,13 @@
 //! The user and access control records in the cluster store.
 
-use crate::Grant;
 use crate::name::{InvalidName, NameSyntax};
+use crate::{Grant, Limit};
 use gantry_model::list::Keyed;
 use gantry_model::team::DEFAULT_TEAM;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Reserved name of a node's root account.
@@ -82,6 +82,9 @@ pub struct Team {
     /// `use,kind=host-mount,name=/srv/shop`, and the objects of other teams, such as
     /// `use,kind=network,team=default,name=proxy`. The team `default` has all access to the host.
     pub allow: Vec<Grant>,
+    /// The limits that differ from the defaults: `tasks`, `objects`, `networks`, `secret-bytes` or `connections`.
+    #[schemars(with = "BTreeMap<String, u64>")]
+    pub limits: BTreeMap<Limit, u64>,
 }
 
 /// A named set of grants.
@@ -251,6 +254,9 @@ impl Record {
                 words.extend(user.disabled.then(|| "disabled".to_owned()));
             }
             Self::Group(group) => words.extend(group.claims.iter().map(|name| format!("claim:{name}"))),
+            Self::Team(team) => {
+                words.extend(team.limits.iter().map(|(limit, most)| format!("{limit}={most}")))
+            }
             Self::Provider(provider) => words.push(provider.issuer.clone()),
             _ => {}
         }

@@ -129,6 +129,12 @@ impl Rules {
         self.all.push(rule);
     }
 
+    pub fn first_team(&self) -> Option<&str> {
+        self.all.iter().find_map(|rule| {
+            rule.labels.get(TEAM_LABEL).map(String::as_str).or_else(|| rule.within.as_ref()?.first_team())
+        })
+    }
+
     /// Returns whether any rule grants `verb` on `kind`, ignoring name and label restrictions.
     pub fn reaches(&self, verb: Verb, kind: Kind) -> bool {
         self.reach.has(verb, kind)

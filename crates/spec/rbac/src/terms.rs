@@ -1,4 +1,4 @@
-//! The verbs and object kinds used in grants.
+//! The verbs and object kinds used in grants, and the limits of teams.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -98,6 +98,16 @@ string_enum! {
     Device = "device", "devices added with `--device` or `--gpus`. Use `name=` to select a device path, a CDI name or `gpu`";
     HostMount = "host-mount", "mounts of host paths. Use `name=` to select a path. The `read` verb allows a read-only mount";
     HostNetwork = "host-network", "the host network, as well as any network or log driver that can access the host network";
+}
+
+string_enum! {
+    /// Something of which a team can have only so much.
+    Limit, "limit":
+    Tasks = "tasks", "tasks that the team's services and jobs can have at once, pending ones included";
+    Objects = "objects", "services, applications, secrets, configs and other objects of each kind in the cluster, and standalone containers and volumes on each node";
+    Networks = "networks", "networks in the cluster, and local ones on each node";
+    SecretBytes = "secret-bytes", "bytes of secrets and configs in the cluster, and in the containers on each node";
+    Connections = "connections", "API connections of each member on each node, including watches and log streams";
 }
 
 impl Kind {

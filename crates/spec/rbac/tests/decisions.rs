@@ -109,7 +109,7 @@ fn only_an_administrator_has_anything_of_the_host_or_the_cluster() {
 }
 
 fn team(name: &str, allow: &str) -> Record {
-    Team { name: name.into(), allow: grants(allow) }.into()
+    Team { name: name.into(), allow: grants(allow), ..Team::default() }.into()
 }
 
 fn of_team(name: &str) -> Labels {

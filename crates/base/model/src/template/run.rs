@@ -5,12 +5,24 @@ use serde_json::{Value, json};
 use std::cell::Cell;
 use std::fmt::Display;
 
-/// Maximum total size in bytes of the values produced by one template execution. The daemon runs untrusted
-/// templates, and even a short template can exhaust resources by repeatedly doubling a string or nesting
-/// loops.
-const MAX_TOTAL_BYTES: usize = 32 << 20;
+/// Limits the total size of the values that template executions produce. The daemon runs untrusted templates, and
+/// even a short template can exhaust resources by repeatedly doubling a string or nesting loops.
+#[derive(Debug)]
+pub struct Budget {
+    mebibytes: usize,
+    /// The remaining bytes.
+    left: Cell<usize>,
+}
+
+impl Budget {
+    /// Creates a budget that all executions share that are given it.
+    pub fn new(mebibytes: usize) -> Self {
+        Self { mebibytes, left: Cell::new(mebibytes << 20) }
+    }
+}
+
 /// Fixed cost in bytes of each value and each evaluation step. Strings additionally cost their length. All
-/// costs count toward `MAX_TOTAL_BYTES`.
+/// costs count toward the [`Budget`].
 const BASE_COST: usize = 32;
 
 fn fail(text: impl Into<String>) -> Error {
@@ -22,22 +34,16 @@ struct Run<'a, E> {
     functions: Functions<'a, E>,
     variables: Vec<(String, Value)>,
     out: String,
-    /// Remaining budget, out of [`MAX_TOTAL_BYTES`].
-    left: Cell<usize>,
+    budget: &'a Budget,
 }
 
 pub(super) fn run<E: Display>(
     nodes: &[Node],
     data: &Value,
     functions: Functions<'_, E>,
+    budget: &Budget,
 ) -> Result<String, Error> {
-    let mut run = Run {
-        root: data,
-        functions,
-        variables: Vec::new(),
-        out: String::new(),
-        left: Cell::new(MAX_TOTAL_BYTES),
-    };
+    let mut run = Run { root: data, functions, variables: Vec::new(), out: String::new(), budget };
     run.nodes(nodes, data)?;
     Ok(run.out)
 }
@@ -55,11 +61,11 @@ fn weight(value: &Value) -> usize {
 
 impl<E: Display> Run<'_, E> {
     fn spend(&self, bytes: usize) -> Result<(), Error> {
-        let left = self.left.get().checked_sub(bytes);
-        self.left.set(left.ok_or_else(|| {
+        let left = self.budget.left.get().checked_sub(bytes);
+        self.budget.left.set(left.ok_or_else(|| {
             fail(format!(
                 "execution exceeded the size limit: a template cannot process more than {} MiB of data",
-                MAX_TOTAL_BYTES >> 20
+                self.budget.mebibytes
             ))
         })?);
         Ok(())

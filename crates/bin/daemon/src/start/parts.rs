@@ -147,7 +147,7 @@ impl<'s> Node<'s> {
             controllers: Default::default(),
         };
         let cluster = Cluster::open(config).await.map_err(StartError::Cluster)?;
-        self.engine.set_sharing(gantry_auth::sharing(&cluster));
+        self.engine.set_team_policy(Box::new(gantry_auth::ClusterTeams(cluster.clone())));
         self.engine.sandboxes.set_source(Arc::new(ClusterNetworks::new(cluster.clone())));
         Ok(cluster)
     }

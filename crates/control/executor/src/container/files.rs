@@ -9,6 +9,9 @@ use gantry_model::service::{ContainerSpec, FileTarget};
 use gantry_model::task_template::{TaskValues, TemplateError};
 use serde_json::Value;
 
+/// The maximum size of a task's files. A small spec can mount one large config at thousands of targets.
+const MAX_TOTAL_BYTES: usize = 64 << 20;
+
 /// A secret or config referenced by a task, with its data from the assignment.
 struct Payload<'a> {
     kind: &'static str,
@@ -26,7 +29,13 @@ pub fn files(
     values: &TaskValues,
 ) -> Result<Vec<InjectedFile>, SpecError> {
     let payloads = payloads(context, spec);
-    payloads.iter().map(|payload| payload.file(&payloads, spec, values)).collect()
+    let mut left = MAX_TOTAL_BYTES;
+    let file = |payload: &Payload<'_>| {
+        let file = payload.file(&payloads, spec, values)?;
+        left = left.checked_sub(file.data.len()).ok_or(SpecError::FilesTooLarge(MAX_TOTAL_BYTES >> 20))?;
+        Ok(file)
+    };
+    payloads.iter().map(file).collect()
 }
 
 fn payloads<'a>(context: &'a TaskContext, spec: &'a ContainerSpec) -> Vec<Payload<'a>> {

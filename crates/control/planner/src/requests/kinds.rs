@@ -462,6 +462,9 @@ pub fn put(state: &State, wanted: &RawResource, mode: PutMode, now: Timestamp) -
         _ => return Err(ValidationError::OutOfSequence),
     };
     kind.check(&new)?;
+    if old.is_none() && new.metadata.labels.contains_key(gantry_model::team::TEAM_LABEL) {
+        crate::team::limits::check_resource(state, &new.kind, &new.metadata.labels)?;
+    }
     let is_changed = old != Some(&new);
     let put = Change::Put { object: new.into(), expect };
     let others = (kind.admit)(state, &state.preview(now, std::slice::from_ref(&put))?, name, now)?;

@@ -2,6 +2,7 @@
 //!
 //! - `ledger` adjusts the [`crate::index::Accounts`] for one decision and computes fair shares.
 //! - `admission` checks service specs against quotas.
+//! - `limits` checks writes against the limits that every team has.
 //! - `view` builds the API representation.
 //!
 //! Quotas are enforced twice. Admission rejects a request if the owner's services would exceed the quota, and
@@ -9,6 +10,7 @@
 
 mod admission;
 mod ledger;
+pub(crate) mod limits;
 mod view;
 
 pub use crate::quota::Quota;
@@ -27,8 +29,12 @@ use gantry_resources::removal::Removal;
 
 /// Returns whether the object of `operation` belongs to `team`, or is shared with it.
 pub(crate) fn may_use(state: &State, team: &str, operation: &Operation<'_>) -> bool {
-    let stored = || Team::from_record(&state.rbac().get(&Team::key(team))?.record);
-    operation.team() == Some(team) || stored().is_some_and(|team| Allowance::new(team).covers(operation))
+    operation.team() == Some(team)
+        || record(state, team).is_some_and(|team| Allowance::new(team).covers(operation))
+}
+
+fn record<'s>(state: &'s State, team: &str) -> Option<&'s Team> {
+    Team::from_record(&state.rbac().get(&Team::key(team))?.record)
 }
 
 /// Checks that a team can be removed.

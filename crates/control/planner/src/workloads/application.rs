@@ -173,7 +173,10 @@ pub fn submit(
     let stored = state.resources().raw(&ResourceKey::new(Application::KIND, name));
     match stored {
         Some(stored) => new.metadata = stored.metadata.clone(),
-        None => new.metadata.id = id.clone(),
+        None => {
+            crate::team::limits::check_resource(state, Application::KIND, labels)?;
+            new.metadata.id = id.clone();
+        }
     }
     if stored.is_none() || release.is_some() {
         new.metadata.labels.clone_from(labels);

@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of unfinished runs per job. Further scheduled runs are deferred.
-const MAX_OPEN_RUNS: usize = 100;
+pub(crate) const MAX_OPEN_RUNS: usize = 100;
 /// Minimum retention for a finished run, so that waiting clients can read its result.
 const MIN_RUN_RETENTION: Duration = Duration::from_secs(10);
 

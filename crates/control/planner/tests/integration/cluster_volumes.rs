@@ -268,7 +268,7 @@ fn a_team_gets_the_volume_of_another_once_it_is_shared() {
     assert!(site.pending(&db).contains("does not share it with team b"), "{}", site.pending(&db));
 
     let allow = vec!["use,kind=volume,team=default,name=data".parse().expect("a grant")];
-    let record = Team { name: "b".into(), allow }.into();
+    let record = Team { name: "b".into(), allow, ..Team::default() }.into();
     let entry = Entry { key: Team::key("b"), version: 0, created_at: site.world.now, record };
     site.world.apply(&[gantry_planner::Change::force(gantry_planner::Object::Rbac(Box::new(entry)))]);
     site.steps(12);

@@ -14,6 +14,7 @@ mod image_distribution;
 mod job_chaos;
 mod jobs;
 mod labels;
+mod limits;
 mod live_migration;
 mod maintenance;
 mod networks;

@@ -183,7 +183,8 @@ impl Containers {
     pub(super) fn make_dirs(&self, record: &mut Record, files: Vec<InjectedFile>) -> Result<()> {
         let dir = self.context.container_dir(&record.id);
         std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create directory", &dir))?;
-        record.files = self.write_files(&record.id, files)?;
+        record.files =
+            self.write_files(&record.id, gantry_model::team::team_of(&record.spec.program.labels), files)?;
         Ok(())
     }
 

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// Prevents the tmpfs from being mounted or unmounted while files are written or removed.
 static FILES_LOCK: Mutex<()> = Mutex::new(());
+/// The unit in which tmpfs allocates memory on most machines.
+const PAGE_SIZE: u64 = 4096;
 /// The file system type of tmpfs in statfs(2).
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
@@ -34,7 +36,7 @@ impl Containers {
             return Ok(());
         }
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
-        mount("gantry-files", &dir, "tmpfs", flags, Some(c"mode=0700,size=256m"))
+        mount("gantry-files", &dir, "tmpfs", flags, Some(c"mode=0700"))
             .map_err(|error| io("mount tmpfs on", &dir)(error.into()))
     }
 
@@ -58,11 +60,33 @@ impl Containers {
         Ok(())
     }
 
+    /// Checks that `files` fit into the limit of their team, and records their size in `dir`. The record is the length
+    /// of a sparse file named after the team, so it lasts exactly as long as the files do.
+    fn charge_files(&self, dir: &Path, team: &str, files: &[InjectedFile]) -> Result<()> {
+        let (parent, name) = (self.context.config.run_dir.join("f"), format!("team={team}"));
+        let pages = files.iter().map(|file| (file.data.len() as u64).div_ceil(PAGE_SIZE).max(1));
+        let size = pages.sum::<u64>() * PAGE_SIZE;
+        if let Some(most) = self.context.teams.get().and_then(|teams| teams.file_limit(team)) {
+            let others = std::fs::read_dir(&parent).map_err(io("read directory", &parent))?.flatten();
+            let used: u64 = others.filter_map(|it| Some(it.path().join(&name).metadata().ok()?.len())).sum();
+            if used + size > most {
+                return Err(parameter(format!(
+                    "team {team} would have {} bytes of secrets and configs in its containers on this node, but its limit \
+                     is {most}. An administrator can raise it: gantry team update {team} --limit secret-bytes=NUMBER",
+                    used + size
+                )));
+            }
+        }
+        let path = dir.join(name);
+        std::fs::File::create_new(&path).and_then(|file| file.set_len(size)).map_err(io("create", &path))
+    }
+
     /// Writes injected files to the container's tmpfs directory. They are bind-mounted when the container
     /// starts.
     pub(super) fn write_files(
         &self,
         id: &ContainerId,
+        team: &str,
         files: Vec<InjectedFile>,
     ) -> Result<Vec<(String, PathBuf)>> {
         if files.is_empty() {
@@ -72,6 +96,7 @@ impl Containers {
         let _alone = FILES_LOCK.lock();
         self.keep_files_in_memory()?;
         std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create directory", &dir))?;
+        self.charge_files(&dir, team, &files)?;
         let mut written = Vec::new();
         for (number, file) in files.into_iter().enumerate() {
             if !file.path.starts_with('/') {

@@ -52,11 +52,12 @@ impl Containers {
         let has_moved = (&new.spec.pid, &new.spec.ipc) != (&old.spec.pid, &old.spec.ipc);
         let confinement = if has_moved { self.confinement(&new.spec)? } else { old.confinement.clone() };
         let (this, own) = (self.clone(), id.clone());
+        let team = gantry_model::team::team_of(&new.spec.program.labels).to_owned();
         let files = blocking("replacing container files", move || {
             // After a daemon restart, the last exit status would pass for that of the next run.
             this.context.discard_run(&this.context.run_dir(&own))?;
             this.remove_files(&own)?;
-            this.write_files(&own, files)
+            this.write_files(&own, &team, files)
         });
         let files = files.await?;
         let Record { created, rootfs, private_root, addresses, .. } = old.clone();

@@ -7,7 +7,7 @@ use crate::resource::Resource;
 use gantry_engine::{ContainerView, CreateRequest, CreateResult};
 use gantry_http_server::ApiError;
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
-use gantry_rbac::{Kind, Labels, Verb};
+use gantry_rbac::{Kind, Labels, Limit, Verb};
 
 /// Admits and creates a container.
 ///
@@ -52,6 +52,10 @@ async fn admit(
 
 async fn contents(host: Admission<'_>, request: &mut CreateRequest) -> Result<(), ApiError> {
     let spec = &mut request.spec;
+    host.check_another(Limit::Objects, "standalone containers on this node", || {
+        let all = host.authorizer.node.engine.containers.each().map(|it| it.spec.program.labels.clone());
+        all.filter(|labels| !labels.contains_key(gantry_executor::LABEL_TASK_ID))
+    })?;
     host.confinement(spec)?;
     host.log(&spec.log)?;
     volume::driver(host, &spec.volume_driver, &Labels::new())?;
@@ -62,6 +66,7 @@ async fn contents(host: Admission<'_>, request: &mut CreateRequest) -> Result<()
                 volume::driver(host, driver, options)?;
                 volume::check_no_reservation(host.principal, labels, options)?;
                 volume::mount(host, name, labels)?;
+                volume::check_limit(host, name)?;
             }
             MountSource::Image { name, .. } => *name = image::run(host, name)?,
             MountSource::Bind { .. } | MountSource::Tmpfs { .. } => {}

@@ -7,7 +7,7 @@ use crate::resource::Resource;
 use gantry_http_server::ApiError;
 use gantry_model::network::NetworkSpec;
 use gantry_model::team::TEAM_LABEL;
-use gantry_rbac::{Kind, Operation, Verb};
+use gantry_rbac::{Kind, Limit, Operation, Verb};
 use http::StatusCode;
 
 /// Driver options that have no effect outside the network itself.
@@ -44,6 +44,11 @@ pub fn create(
     principal.own(Kind::Network, &spec.name, &mut spec.labels, None)?;
     let host = Admission::new(authorizer, principal, &spec.labels);
     super::confinement::check_name(principal, Kind::Network, &spec.name)?;
+    // The managers count the networks of the cluster.
+    if spec.scope != "swarm" && spec.driver != "overlay" {
+        let existing = || authorizer.node.networks.list().into_iter().map(|it| it.spec.labels);
+        host.check_another(Limit::Networks, "networks on this node", existing)?;
+    }
     let reaching = [
         (
             "driver",

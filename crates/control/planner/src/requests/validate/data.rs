@@ -2,6 +2,7 @@
 
 use super::{ValidationError, is_taken, needed_by_releases, spec};
 use crate::state::State;
+use crate::team::limits;
 use crate::usage::{self, User};
 use gantry_model::secret::{Config, DataSpec, Secret};
 
@@ -33,6 +34,7 @@ pub fn secret_spec(
     if is_taken(&wanted.name, state.secrets().iter().map(|known| &known.spec.name)) {
         return Err(ValidationError::NameConflict { kind: "secret", name: wanted.name });
     }
+    limits::check_data(state, "secrets", &wanted, state.secrets().iter().map(|it| &it.spec))?;
     Ok(wanted)
 }
 
@@ -55,6 +57,7 @@ pub fn config_spec(
     if is_taken(&wanted.name, state.configs().iter().map(|known| &known.spec.name)) {
         return Err(ValidationError::NameConflict { kind: "config", name: wanted.name });
     }
+    limits::check_data(state, "configs", &wanted, state.configs().iter().map(|it| &it.spec))?;
     Ok(wanted)
 }
 

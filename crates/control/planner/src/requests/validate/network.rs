@@ -11,6 +11,7 @@ use crate::usage::{self, User};
 use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::task::Task;
+use gantry_rbac::Limit;
 
 /// Returns whether `driver` is a built-in node-local driver or a plugin installed on some node.
 fn is_made_by_nodes(state: &State, driver: &str) -> bool {
@@ -34,6 +35,8 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
     if is_taken(&wanted.name, state.networks().iter().map(|known| &known.network.spec.name)) {
         return Err(ValidationError::NameConflict { kind: "network", name: wanted.name });
     }
+    let existing = state.networks().iter().map(|it| &it.network.spec.labels);
+    crate::team::limits::of(state, &wanted.labels).check_another(Limit::Networks, "networks", existing)?;
     if wanted.config_only {
         return spec(
             "a configuration-only network is local to a node and cannot have swarm scope. Omit --scope \

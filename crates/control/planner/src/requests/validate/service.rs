@@ -108,6 +108,7 @@ fn check_spec(
     existing.map_or(Ok(()), |existing| check_keeps_restore(&wanted, existing))?;
     existing.map_or(Ok(()), |existing| check_keeps_volume(state, &wanted, existing))?;
     team::admit(state, &wanted, existing)?;
+    team::limits::check_service(state, &wanted, &settings, existing)?;
     Ok(wanted)
 }
 
@@ -242,6 +243,7 @@ pub fn returned_spec(
     settings.error().map_or(Ok(()), spec)?;
     job::check(state, &mut previous.clone(), &settings)?;
     team::admit(state, previous, Some(service))?;
+    team::limits::check_service(state, previous, &settings, Some(service))?;
     check_ports_are_free(state, previous, Some(service))
 }
 

@@ -14,7 +14,7 @@ use gantry_rbac::record::Team;
 impl ApiRecord for Team {}
 
 fn unstored_default() -> RecordView<Team> {
-    RecordView { record: Team { name: DEFAULT_TEAM.to_owned(), allow: Vec::new() }, ..RecordView::default() }
+    RecordView { record: Team { name: DEFAULT_TEAM.to_owned(), ..Team::default() }, ..RecordView::default() }
 }
 
 async fn is_unstored_default(daemon: &Shared, name: &str) -> Result<bool, ApiError> {

@@ -155,6 +155,10 @@ function Groups() {
 
 const ALLOW: Field = { label: "Allowed", type: "lines", hint: "What the team may use besides its own objects, one per line, such as use,kind=host-mount,name=/srv/shop or use,kind=network,team=default,name=proxy." };
 
+const LIMITS: Field = { label: "Limits", type: "lines", hint: "Only those that differ from the defaults, one per line: tasks, objects, networks, secret-bytes or connections, as in tasks=50000." };
+const limitsOf = (team: TeamView) => Object.entries(team.Limits).map(([key, most]) => `${key}=${most}`);
+const parseLimits = (text: string) => Object.fromEntries(lines(text).map((line) => line.split("=")).map(([key, most]) => [key, most ? Number(most) : null]));
+
 function Teams() {
   const [all, error, again] = usePolled((signal) => read("here", "ListTeams", {}, signal), 10_000);
   const create = () => askForm({
@@ -163,14 +167,16 @@ function Teams() {
     run: ({ name, allowed }) => ensureCluster().then(() => act("here", "/gantry/teams", { Name: name, Allow: lines(allowed) })).then(again),
   });
   const edit = (team: TeamView) => askForm({
-    title: `Edit ${team.Name}`, verb: "Save", fields: { allowed: { ...ALLOW, value: team.Allow.join("\n") } },
-    command: ({ allowed }) => `gantry team update ${quoted(team.Name)}${changes("allow", team.Allow, lines(allowed))}`,
-    run: ({ allowed }) => act("here", `${path("team", team.Name)}?version=${team.Version}`, { ...team, Allow: lines(allowed) }, "PUT").then(again),
+    title: `Edit ${team.Name}`, verb: "Save", fields: { allowed: { ...ALLOW, value: team.Allow.join("\n") }, limits: { ...LIMITS, value: limitsOf(team).join("\n") } },
+    command: ({ allowed, limits }) => `gantry team update ${quoted(team.Name)}${changes("allow", team.Allow, lines(allowed))}${
+      flags("limit", [...Object.keys(team.Limits).filter((key) => !(key in parseLimits(limits))).map((key) => `${key}=`), ...lines(limits)])}`,
+    run: ({ allowed, limits }) =>
+      act("here", `${path("team", team.Name)}?version=${team.Version}`, { ...team, Allow: lines(allowed), Limits: parseLimits(limits) }, "PUT").then(again),
   });
   // Someone who works alone has only the default team.
   const rows = all && (all.length > 1 ? all : []).map((team) => ({
     key: team.Name,
-    cells: [team.Name, grants(team.Allow), (
+    cells: [team.Name, grants(team.Allow), limitsOf(team).join(", "), (
       <div class="actions">
         {small("Edit", () => edit(team))}
         {team.Name !== "default" && <Remove isSmall way="here" path={path("team", team.Name)} name={team.Name} command={`team rm ${quoted(team.Name)}`} then={again} />}
@@ -180,7 +186,7 @@ function Teams() {
   return (
     <Card title="Teams" aside={all && <button type="button" onClick={create}>Create team</button>}>
       <Trouble text={error} />
-      {(rows || !error) && <List label="teams" none="No teams. Create one to keep the applications of different people apart." head={["Name", "Allowed", "Actions"]} rows={rows} />}
+      {(rows || !error) && <List label="teams" none="No teams. Create one to keep the applications of different people apart." head={["Name", "Allowed", "Limits", "Actions"]} rows={rows} />}
     </Card>
   );
 }
