@@ -18,6 +18,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a team is removed only when it owns nothing", removal),
     full("a container does not join one that has got access to the host since", companions),
     full("a team at its limits on a node harms only itself", limits),
+    full("no container joins an application's network that is not attachable", not_attachable),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -267,4 +268,12 @@ fn limits(site: &Fixture) {
     blog.ok("ps");
     drop(watches);
     shows(&shop, "ps -a", "shop-0");
+}
+
+fn not_attachable(site: &Fixture) {
+    let file = "{name: app, networks: {front: {}, back: {attachable: false}}, services: {db: {image: 'IMAGE', networks: [front, back]}}}";
+    site.cli(1).ok(&up(site, file));
+    let join = |network: &str| format!("run --rm --network app_{network} {IMAGE} busybox true");
+    site.docker(2).ok(&join("front"));
+    has(&site.docker(2).fails(&join("back")).err, &["not manually attachable"]);
 }

@@ -417,7 +417,7 @@ fn network_spec(project: &Project, key: &str, network: &Network, notes: &mut Dia
         driver: driver.to_owned(),
         scope: "swarm".to_owned(),
         internal: network.internal,
-        attachable: true,
+        attachable: network.attachable != Some(false),
         enable_ipv4: network.enable_ipv4,
         enable_ipv6: network.enable_ipv6,
         ipam: Ipam {

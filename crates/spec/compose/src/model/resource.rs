@@ -18,8 +18,8 @@ record! {
         external: bool = "external",
         /// Whether the network is isolated from external traffic.
         internal: bool = "internal",
-        /// Whether standalone containers can attach to the network.
-        attachable: bool = "attachable",
+        /// Whether standalone containers can attach to the network. They can unless this is false.
+        attachable: Option<bool> = "attachable",
         /// Labels to set on the network.
         labels: BTreeMap<String, String> = "labels",
         /// Whether IPv4 is enabled.

@@ -155,12 +155,13 @@ impl Claimant<'_> {
     }
 }
 
-/// Returns whether a network has everything that `wanted` asks for. `attachable` is left out, because its
-/// default differs between Compose and stacks.
+/// Returns whether a network has everything that `wanted` asks for. One that is not attachable will do, because
+/// that default differs between Compose and stacks.
 fn has_settings(stored: &NetworkSpec, wanted: &NetworkSpec) -> bool {
     let has_subnet = |subnet: &str| stored.ipam.config.iter().any(|it| it.subnet == subnet);
     (wanted.driver.is_empty() || stored.driver == wanted.driver)
         && stored.internal == wanted.internal
+        && (wanted.attachable || !stored.attachable)
         && wanted.enable_ipv6.is_none_or(|enabled| stored.enable_ipv6.unwrap_or(false) == enabled)
         && wanted.ipam.config.iter().all(|it| it.subnet.is_empty() || has_subnet(&it.subnet))
         && wanted.options.iter().all(|(key, value)| stored.options.get(key) == Some(value))
