@@ -221,6 +221,11 @@ fn take(entries: &mut Entries, step: &Step, now: Timestamp) -> Result<(), EditEr
         return Err(EditError::Missing(User::key(user)));
     }
     enforce_limits(entries, record, now)?;
+    // Otherwise enabling the user would revive a stolen session.
+    if let Record::User(User { name, disabled: true, .. }) = record {
+        entries
+            .retain(|_, it| Token::from_record(&it.record).is_none_or(|it| !it.session || it.user != *name));
+    }
     let key = record.key();
     let (version, created_at) = entries.get(&key).map_or((0, now), |old| (old.version, old.created_at));
     entries.insert(key.clone(), Arc::new(Entry { key, version, created_at, record: record.clone() }));

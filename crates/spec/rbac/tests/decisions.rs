@@ -229,6 +229,17 @@ fn tokens_and_sockets_never_have_more_than_their_user_and_end_with_it() {
 }
 
 #[test]
+fn disabling_a_user_ends_their_sessions_for_good() {
+    let tokens = [token("session", "u", true), token("token", "u", false), token("other", "admin", true)];
+    let mut store = Store::with([user("u", "viewer").into()].into_iter().chain(tokens.map(Record::from)));
+    for disabled in [true, false] {
+        store.edit([Step::Set(User { disabled, ..user("u", "viewer") }.into())]).unwrap();
+    }
+    let works = |id: &str| store.permissions(Identity::Token(id.into())).is_ok();
+    assert_eq!(["session", "token", "other"].map(works), [false, true, true]);
+}
+
+#[test]
 fn no_edit_leaves_the_cluster_without_an_administrator_of_its_own() {
     let mut empty = Store { policy: Policy::default(), index: 0, now: NOW };
     assert!(empty.refusal(Step::Create(user("u", "viewer").into())).contains("needs an administrator first"));
