@@ -142,6 +142,8 @@ fn host(site: &Fixture) {
     root.ok(&format!("socket update shop {}", commands("--only-add").join(" ")));
     shop.ok(&format!("create {flags}"));
     has(&shop.fails("volume create -o filesystem=btrfs -o size=256m big").err, &["only administrators"]);
+    shop.ok("volume create small");
+    has(&shop.fails("volume resize small 800m").err, &["only administrators"]);
     refused(&shop, &format!("create --log-driver plugin {IMAGE}"), "use,kind=plugin,name=plugin");
 }
 

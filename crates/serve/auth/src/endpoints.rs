@@ -94,10 +94,9 @@ const TABLE: &[(&str, Requirement)] = &[
     // Draining a cluster volume stops its users, and is the first step of its removal.
     ("PUT /volumes/{*name}", Any(Delete, Kind::Volume)),
     ("GET /gantry/volumes/{name}/snapshots", On(Read, ResourceParam::Volume)),
-    (
-        "POST /gantry/volumes/{name}/snapshots /gantry/volumes/{name}/clone /gantry/volumes/{name}/resize",
-        On(Use, ResourceParam::Volume),
-    ),
+    ("POST /gantry/volumes/{name}/snapshots /gantry/volumes/{name}/clone", On(Use, ResourceParam::Volume)),
+    // A quota counts the size in a service's mount, not that of the volume.
+    ("POST /gantry/volumes/{name}/resize", Everything),
     ("DELETE /gantry/volumes/{name}/snapshots/{snapshot}", On(Delete, ResourceParam::Volume)),
     ("POST /gantry/volumes/{name}/snapshots/{snapshot}/restore", On(Delete, ResourceParam::Volume)),
     // A backup can contain arbitrary labels and options.
