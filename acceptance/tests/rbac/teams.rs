@@ -97,6 +97,13 @@ fn sharing(site: &Fixture) {
         .iter()
         .for_each(|it| drop(root.ok(&format!("team update shop --allow-add use,team=default,kind={it}"))));
     site.settle();
+    blog.ok(&format!(
+        "{SERVICE} --name typo --replicas 0 -l gantry.http.host=blog.test,https://www.blog.test {IMAGE}"
+    ));
+    has(
+        &shop.fails(&format!("{SERVICE} -l gantry.http.host=blog.test {IMAGE}")).err,
+        &["another team has the hostname"],
+    );
     let creator = site.socket("creator", "create,read,kind=service,team=shop use,kind=image");
     refused(&creator, &format!("{SERVICE} -l gantry.http.host=site.test/x {IMAGE}"), "use,kind=route");
     shop.ok(&deploy);

@@ -4,7 +4,7 @@
 use super::Admission;
 use crate::resource::Resource;
 use gantry_http_server::ApiError;
-use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::http_ingress::{HttpIngressService, all_labels};
 use gantry_model::service::{Service, ServiceSpec, UpdateState};
 use gantry_model::team::team_of;
 use gantry_planner::assignment::ingress_config;
@@ -33,6 +33,22 @@ fn tcp_names(options: &ServiceRoutes) -> impl Iterator<Item = String> {
     options.tcp.iter().flat_map(|route| &route.names).map(|name| name.to_ascii_lowercase())
 }
 
+/// Returns the hostnames in labels that have a mistake. They stay with their service while it is being corrected.
+fn mentioned_hosts(spec: &ServiceSpec, options: &ServiceRoutes) -> Vec<String> {
+    let labels = all_labels(spec).filter(|_| !options.warnings.is_empty());
+    let lists = labels.flat_map(|(key, value)| match key.to_ascii_lowercase() {
+        key if key == "gantry.http.host" => vec![value.as_str()],
+        key if key.starts_with("traefik.") && key.ends_with(".rule") => {
+            let matchers = value.split("Host").skip(1).map(|rest| rest.trim_start_matches("SNI"));
+            matchers.filter_map(|rest| rest.strip_prefix('(')?.split(')').next()).collect()
+        }
+        _ => Vec::new(),
+    });
+    let words = lists.flat_map(|list| list.split([',', ' ', ';', '`', '"', '\'']));
+    let hosts = words.filter_map(|word| word.rsplit("://").next()?.split(['/', ':']).next());
+    hosts.filter(|host| !host.is_empty() && !host.contains('*')).map(str::to_ascii_lowercase).collect()
+}
+
 /// Returns a service's hostnames. A route without a hostname is represented as `*` followed by its priority
 /// and rule. The `tls.domains` labels that such routes use are represented as `*` followed by the label.
 fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
@@ -42,7 +58,7 @@ fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
         None => vec![format!("* {} {}", route.priority, route.text)],
     };
     let mut hosts: BTreeSet<String> = options.routes.iter().flat_map(of_route).collect();
-    hosts.extend(tcp_names(&options));
+    hosts.extend(tcp_names(&options).chain(mentioned_hosts(spec, &options)));
     if hosts.iter().any(|host| host.contains('*')) {
         // These labels order certificates for any names, including wildcards in other teams' domains.
         let labels = HttpIngressService::from_labels(spec).labels;
@@ -213,9 +229,29 @@ fn admit_hosts(
     }
     for (other, labelled) in others(state, spec).take_while(|_| !new.is_empty()) {
         let theirs = ingress_options(labelled);
-        for host in new.iter().filter(|host| has(&theirs, host)) {
+        let mentioned = mentioned_hosts(labelled, &theirs);
+        for host in new.iter().filter(|host| has(&theirs, host) || mentioned.contains(host)) {
             admit_overlap(admission, other, host, &format!("has the hostname {host}"))?;
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistake_in_a_label_does_not_release_its_hostnames() {
+        for (key, value) in [
+            ("gantry.http.host", "site.test,https://www.site.test/a"),
+            ("gantry.http.host", "Site.test www.site.test:80"),
+            ("traefik.http.routers.a.rule", "Host(`site.test`) | Host(`www.site.test`) && Path(`/a`)"),
+            ("traefik.tcp.routers.a.rule", "HostSNI('site.test', 'www.site.test'"),
+        ] {
+            let spec =
+                ServiceSpec { labels: [(key.to_owned(), value.to_owned())].into(), ..ServiceSpec::default() };
+            assert_eq!(Vec::from_iter(hosts_of(&spec)), ["site.test", "www.site.test"], "{value}");
+        }
+    }
 }
