@@ -126,6 +126,13 @@ impl Networks {
             Err(error) => return Err(error),
         };
         let network = &local.network;
+        if self.config.blocks_cloud_metadata && crate::parent_of(&network.spec).is_some() {
+            return Err(NetworkError::Refused(format!(
+                "cannot connect to network {}: this node keeps containers from the cloud's metadata service, and {} \
+                 bypasses its firewall. If the node has no such service, set the daemon option allow-cloud-metadata",
+                network.spec.name, network.spec.driver
+            )));
+        }
         let mut endpoint = base(&network.id, &network.spec.name, options::prefix(&network.spec)?)?;
         let wiring = local.driven.wiring(!container.publish.is_empty())?;
         let own = container.sysctls.iter().map(|(name, value)| (name.clone(), value));

@@ -709,6 +709,21 @@ fn a_macvlan_container_is_on_the_network_of_its_parent() {
     assert!(node.networks().create(orphan).expect_err("no such link").to_string().contains("nic9"));
 }
 
+#[test]
+fn no_container_bypasses_the_block_on_cloud_metadata_through_a_parent_interface() {
+    let mut world = World::new(1);
+    let node = &mut world.nodes[0];
+    let mut config = node.config();
+    config.blocks_cloud_metadata = true;
+    node.open_with(config);
+    let mut lan = network("lan", "192.168.88.0/24");
+    lan.driver = "macvlan".into();
+    lan.options.insert("parent".into(), "eth0".into());
+    node.networks().create(lan).expect("create");
+    let refusal = node.networks().create_sandbox(spec(1, "a", "lan")).expect_err("a refusal");
+    assert!(refusal.to_string().contains("allow-cloud-metadata"), "{refusal}");
+}
+
 /// A user-created bridge is reused and kept, while a temporary bridge left by a crash is removed.
 #[test]
 fn a_bridge_is_removed_only_by_whom_it_belongs_to() {
