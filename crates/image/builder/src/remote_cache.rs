@@ -116,7 +116,12 @@ impl BuildState {
             CacheSource::Registry(name) => {
                 let login = self.inputs.credentials(name.domain()).await;
                 let registries = &self.builder.inner.config.registries;
-                images.cache_in_registry(name, platform, login, registries).await.map_err(Error::from)
+                match self.inputs.policy().pull(name) {
+                    Ok(()) => {
+                        images.cache_in_registry(name, platform, login, registries).await.map_err(Error::from)
+                    }
+                    Err(refusal) => Err(refusal),
+                }
             }
             CacheSource::Dir { path, manifest } => match self.inputs.cache_dir(path).await {
                 Ok(dir) => images.cache_in_dir(dir, manifest).await.map_err(Error::from),

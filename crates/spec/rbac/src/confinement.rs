@@ -1,6 +1,7 @@
 //! Limits for code that the user who deploys it has not written. They apply in addition to that user's permissions.
 
 use crate::{Kind, Operation, Verb};
+use gantry_model::reference::Reference;
 use gantry_model::service::LABEL_STACK;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -10,6 +11,18 @@ use std::path::Path;
 const BRANCH_MOUNTS: [&str; 4] = ["/etc/localtime", "/etc/timezone", "/etc/ssl/certs", "/usr/share"];
 /// The capabilities that a branch may add, which databases ask for.
 const BRANCH_CAPABILITIES: [&str; 2] = ["IPC_LOCK", "SYS_NICE"];
+
+/// The registries that a fork may name. Any other name could be a private address, which a node would connect to.
+const PUBLIC_REGISTRIES: [&str; 8] = [
+    "docker.io",
+    "gcr.io",
+    "ghcr.io",
+    "mcr.microsoft.com",
+    "public.ecr.aws",
+    "quay.io",
+    "registry.gitlab.com",
+    "registry.k8s.io",
+];
 
 /// Where confined code comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +54,8 @@ pub struct Confinement {
     pub application: String,
     /// The domain of a preview's hostnames.
     pub domain: String,
-    /// The names of the secrets, configs and add-ons of other applications that a branch may use.
+    /// The names of the secrets, configs and add-ons of other applications that a branch may use, and of the
+    /// registries that a fork may use.
     pub allowed: Vec<String>,
 }
 
@@ -59,6 +73,10 @@ impl Confinement {
         // A service is bound to an add-on by its network and its URL.
         let is_binding = |suffix| name.strip_suffix(suffix).is_some_and(is_allowed);
         match operation.kind {
+            Kind::Image if self.level == Level::Fork => Reference::parse(name).ok().is_none_or(|image| {
+                PUBLIC_REGISTRIES.contains(&image.domain())
+                    || self.allowed.iter().any(|it| it == image.domain())
+            }),
             Kind::Image => true,
             // A volume may be on another node, or not exist yet.
             Kind::Volume => self.is_own_name(name) && owner.is_none_or(|it| *it == self.application),
@@ -112,12 +130,15 @@ mod tests {
             (Verb::Read, Kind::HostMount, "/usr/shared", "app", [false; 3]),
             (Verb::Use, Kind::Capability, "IPC_LOCK", "app", [true, false, false]),
             (Verb::Use, Kind::Capability, "SYS_ADMIN", "app", [false; 3]),
+            (Verb::Use, Kind::Image, "nginx:1", "", [true; 3]),
+            (Verb::Use, Kind::Image, "registry.test/web", "", [true; 3]),
+            (Verb::Create, Kind::Image, "192.0.2.1:8080/web", "", [true, false, true]),
             (Verb::Use, Kind::HostNetwork, "host", "app", [false; 3]),
         ] {
             let labels =
                 (!owner.is_empty()).then(|| (LABEL_STACK.to_owned(), owner.to_owned())).into_iter().collect();
             let allows = |level| {
-                let allowed = vec!["key".to_owned(), "db".to_owned()];
+                let allowed = vec!["key".to_owned(), "db".to_owned(), "registry.test".to_owned()];
                 let confinement =
                     Confinement { level, application: "app".into(), domain: String::new(), allowed };
                 confinement.allows(&Operation::new(verb, kind, name, &labels))

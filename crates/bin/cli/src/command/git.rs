@@ -106,7 +106,8 @@ pub struct Settings {
     /// Interval between checks for new commits, or 0 to rely on webhooks [default for a new repository: 1m]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     poll: Option<u32>,
-    /// All external secrets, external configs and add-ons that previews of branches may use
+    /// All external secrets, external configs and add-ons that previews of branches may use, and the private
+    /// registries that those of forks may use
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     preview_allow: Option<Vec<String>>,
     /// Deploy previews of these branches: a name, or a prefix followed by *

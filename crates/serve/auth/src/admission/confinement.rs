@@ -48,6 +48,10 @@ pub(super) fn check_operation(principal: &Principal, operation: &Operation<'_>) 
             ". Choose one for previews with the variable GANTRY_ENVIRONMENT, and allow it or its add-on with `gantry git \
              update --preview-allow NAME`",
         ),
+        Kind::Image => ApiError::denied(format!(
+            "{} may not use the registry of the image {name}. Allow it with `gantry git update --preview-allow REGISTRY`",
+            confinement.level
+        )),
         _ if kind.is_workload() => {
             refuse(confinement, &format!("the {kind} {name}, which is outside its application"), "")
         }
@@ -57,6 +61,15 @@ pub(super) fn check_operation(principal: &Principal, operation: &Operation<'_>) 
             "",
         ),
     })
+}
+
+/// Checks that a node may contact the registry of an image.
+///
+/// # Errors
+///
+/// Returns 403 for a fork, unless the registry is public or allowed.
+pub fn check_registry(principal: &Principal, image: &str) -> Result<(), ApiError> {
+    check_operation(principal, &Operation::named(Verb::Use, Kind::Image, image))
 }
 
 /// Checks the name of a new object, which must not take one that another application may need.

@@ -202,6 +202,7 @@ pub fn save(
 pub fn pull(authorizer: &Authorizer, principal: &Principal, reference: &Reference) -> Result<(), ApiError> {
     let name = reference.familiar();
     principal.audit_event.is_about(Verb::Create.as_str(), Kind::Image.as_str(), &name);
+    super::confinement::check_registry(principal, &name)?;
     principal.claim(Verb::Create, Kind::Image, &name, &mut Labels::new())?;
     if reference.tag().is_some() || reference.digest().is_some() {
         return take_name(authorizer, principal, Verb::Read, &name);

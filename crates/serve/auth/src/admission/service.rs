@@ -276,6 +276,7 @@ fn admit_template(host: Admission<'_>, state: &State, spec: &mut ServiceSpec) ->
     // The name is only shown if the spec has an ID.
     let own = if container.image_id.is_empty() { &container.image } else { &container.image_id };
     host.defer(image::require_grant(authorizer, principal, Verb::Use, &container.image).map(drop))?;
+    host.defer(super::confinement::check_registry(principal, &container.image))?;
     container
         .init_images()
         .chain(job_images)

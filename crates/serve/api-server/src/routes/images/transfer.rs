@@ -418,9 +418,15 @@ pub(super) async fn commit(
 }
 
 /// `GET /distribution/{name}/json`: reads a manifest from a registry.
-pub(super) async fn distribution(daemon: Shared, Path(rest): Path<String>, call: RequestContext) -> Reply {
+pub(super) async fn distribution(
+    daemon: Shared,
+    principal: Principal,
+    Path(rest): Path<String>,
+    call: RequestContext,
+) -> Reply {
     let Some(name) = rest.strip_suffix("/json") else { return Err(ApiError::not_found("page not found")) };
     let reference = parse(name)?.with_default_tag();
+    gantry_auth::admission::confinement::check_registry(&principal, name)?;
     let remote = daemon.images.remote(&reference, auth(&call), daemon.puller.registries()).await?;
     let platforms = remote.platforms.iter().map(|platform| DistributionPlatform {
         architecture: platform.architecture.clone(),
