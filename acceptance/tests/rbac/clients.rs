@@ -243,7 +243,7 @@ configs: {{pages: {{file: pages}}}}"
     root.ok(&up);
     let container = root.ok("ps -q");
 
-    let socket = site.socket("blog", "deployer,label=com.docker.stack.namespace=blog");
+    let socket = site.socket("blog", "deployer,application=blog");
     let deployer = root.at(socket.socket());
     deployer.ok(&up);
     assert_eq!(

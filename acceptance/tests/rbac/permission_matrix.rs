@@ -68,7 +68,7 @@ read setting GET /gantry/quotas
 create setting POST /gantry/quotas {}
 update setting PUT /gantry/quotas/none {"Settings":{}}
 delete setting DELETE /gantry/quotas/none
-read system GET /gantry/alerts
+read system GET /gantry/history
 delete system POST /gantry/gc
 read fault GET /gantry/faults/none
 operate fault POST /gantry/faults/none/stop

@@ -1,10 +1,11 @@
 //! What binds administrators too: references stay within a team, and access to the host needs its allowance.
 
 use crate::rbac::{Fixture, has, refused, shows, succeeds};
-use acceptance::cluster::running;
+use acceptance::cluster::{WAIT_TIMEOUT, running};
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
+use acceptance::wait;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -19,6 +20,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a container does not join one that has got access to the host since", companions),
     full("a team at its limits on a node harms only itself", limits),
     full("no container joins an application's network that is not attachable", not_attachable),
+    full("a grant on one application covers its bindings, alerts and charts", one_application),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -285,4 +287,55 @@ fn not_attachable(site: &Fixture) {
     let join = |network: &str| format!("run --rm --network app_{network} {IMAGE} busybox true");
     site.docker(2).ok(&join("front"));
     has(&site.docker(2).fails(&join("back")).err, &["not manually attachable"]);
+}
+
+fn one_application(site: &Fixture) {
+    let root = site.cli(1);
+    let own = root.at(site.socket("own", "deployer,application=shop").socket());
+    for name in ["db_url", "key", "other"] {
+        succeeds(&root.with_input(&format!("secret create {name} -"), b"marker"));
+    }
+    root.ok("network create -d overlay db_default");
+    root.ok("volume create uploads");
+    let file = |secret: &str, version: u8| {
+        up(site, &format!(
+            "{{name: shop, secrets: {{{secret}: {{external: true}}}}, volumes: {{uploads: {{external: true}}}}, services: {{web: {{
+              image: 'IMAGE', secrets: [{secret}], volumes: ['uploads:/u'], environment: {{V: {version}}},
+              deploy: {{placement: {{constraints: [node.hostname=={}]}}}}, x-gantry: {{addons: {{URL: db}}, host: shop.test, port: 80}}}}}}}}",
+            site.hostname(1)
+        ))
+    };
+    root.ok(&file("key", 1));
+    own.ok(&file("key", 2));
+    own.ok("rollback -p shop");
+    has(&own.fails(&file("other", 3)).err, &["secret"]);
+    refused(&own, "secret rm key", "delete,kind=secret");
+    assert_eq!(own.ok("secret ls --format {{.Name}}"), "db_url\nkey");
+
+    root.ok(&format!(
+        "service create --no-resolve-image --name foreign --constraint node.hostname=={} {IMAGE}",
+        site.hostname(1)
+    ));
+    for (client, name) in [(&root, "foreign"), (&own, "shop_web")] {
+        client
+            .ok(&format!("service update -d --update-failure-action rollback --entrypoint /missing {name}"));
+    }
+    ["foreign", "shop_web"]
+        .iter()
+        .for_each(|name| shows(&root, "status", &format!("UpdateRolledBack: {name}")));
+    let status = own.fails("status").out;
+    has(&status, &["UpdateRolledBack: shop_web", "only your services"]);
+    assert!(!status.contains("foreign"), "{status}");
+
+    let chart = |name: &str| {
+        own.get(&format!(
+            "gantry/history?service={}",
+            root.ok(&format!("service inspect -f {{{{.ID}}}} {name}"))
+        ))
+    };
+    wait::until("the service has a chart", WAIT_TIMEOUT, || {
+        chart("shop_web").and_then(|it| wait::that(it["Times"][0].is_number(), it.to_string()))
+    });
+    has(&chart("foreign").expect_err("a refusal"), &["read,kind=container"]);
+    has(&own.get("gantry/history").expect_err("a refusal"), &["read,kind=system"]);
 }

@@ -4,6 +4,7 @@
 use crate::id::{NodeId, ServiceId, TaskId};
 use crate::list::Keyed;
 use crate::service::{LABEL_STACK, ServiceSpec};
+use crate::team::TEAM_LABEL;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -42,6 +43,9 @@ pub struct HttpIngressService {
     /// The application (stack) that the service belongs to. Empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub application: String,
+    /// The team that owns the service, unless it is the default one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
     /// The service's networks, each with the service's aliases on it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub aliases: BTreeMap<String, Vec<String>>,
@@ -89,9 +93,17 @@ impl HttpIngressService {
             name: spec.name.clone(),
             labels: labels(spec),
             application: application(&spec.labels).to_owned(),
+            team: spec.labels.get(TEAM_LABEL).cloned(),
             aliases: networks.map(|network| (network.target.clone(), network.aliases.clone())).collect(),
             ..Self::default()
         }
+    }
+
+    /// Returns the labels that name the service's team and application.
+    pub fn owner_labels(&self) -> BTreeMap<String, String> {
+        let application = Some(self.application.clone()).filter(|it| !it.is_empty());
+        let all = [(TEAM_LABEL, self.team.clone()), (LABEL_STACK, application)];
+        all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
     }
 
     /// Returns whether the service has the alias `name` on a network that it shares with `peer`.

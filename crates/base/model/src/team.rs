@@ -1,7 +1,7 @@
 //! The team that an object belongs to (docs/guides/access-control.md), and quota status (docs/guides/quotas.md).
 
 use crate::names::InvalidName;
-use crate::service::ServiceSpec;
+use crate::service::{LABEL_STACK, ServiceSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -35,6 +35,14 @@ pub fn set_team(labels: &mut BTreeMap<String, String>, team: &str) {
         DEFAULT_TEAM => labels.remove(TEAM_LABEL),
         _ => labels.insert(TEAM_LABEL.to_owned(), team.to_owned()),
     };
+}
+
+/// Returns the labels that name an object's team and application.
+pub fn owner_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    [TEAM_LABEL, LABEL_STACK]
+        .iter()
+        .filter_map(|key| Some(((*key).to_owned(), labels.get(*key)?.clone())))
+        .collect()
 }
 
 /// Validates the name of a team or maintenance window.

@@ -314,9 +314,14 @@ impl HttpIngress {
         self.state.lock().closed.values().cloned().chain(displaced).collect()
     }
 
-    /// Returns the name of a service that uses HTTP ingress.
-    pub fn name_of(&self, id: &ServiceId) -> Option<String> {
-        self.wanted.lock().services.get(id).map(|service| service.name.clone())
+    /// Returns a service that uses HTTP ingress.
+    pub fn service(&self, id: &ServiceId) -> Option<Shared<HttpIngressService>> {
+        self.wanted.lock().services.get(id).cloned()
+    }
+
+    /// Returns all services that use HTTP ingress.
+    pub fn services(&self) -> Vec<Shared<HttpIngressService>> {
+        self.wanted.lock().services.values().cloned().collect()
     }
 
     /// Returns the container ports on which a service's routes are being served. The list is empty if the

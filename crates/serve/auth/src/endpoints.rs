@@ -206,11 +206,9 @@ const TABLE: &[(&str, Requirement)] = &[
         "* /gantry/schedulers/{name}/tasks /gantry/schedulers/{name}/tasks/{task} /gantry/schedulers/{name}/tasks/{task}/kill",
         Everything,
     ),
-    (
-        "GET /metrics /system/df /gantry/alerts /gantry/status /gantry/history /gantry/connections \
-         /gantry/history/routes /gantry/gc",
-        All(Read, Kind::System),
-    ),
+    ("GET /metrics /system/df /gantry/connections /gantry/gc", All(Read, Kind::System)),
+    // Without `system`, the handlers answer only for the workloads that the client may read.
+    ("GET /gantry/alerts /gantry/status /gantry/history /gantry/history/routes", Nothing),
     ("GET /gantry/volumes", All(Read, Kind::System)),
     ("POST /gantry/diagnostics/network", Everything),
     ("POST /gantry/gc", All(Delete, Kind::System)),

@@ -52,12 +52,18 @@ impl Principal {
             Err(_) if identity == Identity::Root => Arc::default(),
             policy => policy?,
         };
-        let permissions =
+        let mut permissions =
             policy.permissions(&identity, authorizer.node.cluster.now()).inspect_err(|stranger| {
                 if let AuthnError::NoUser(user) | AuthnError::Disabled(user) = stranger {
                     audit_event.is_of(user, by);
                 }
             })?;
+        let applications = permissions.applications();
+        if let Some(state) =
+            (!applications.is_empty()).then(|| authorizer.node.cluster.known_state()).flatten()
+        {
+            permissions.bindings = crate::resource::bindings(&state, applications).into();
+        }
         let has_all =
             |kind: &Kind| kind.verbs().iter().all(|verb| permissions.allow(&Operation::on_all(*verb, *kind)));
         let is_unlimited = permissions.are_roots() || Kind::ALL.iter().rev().all(has_all);

@@ -179,10 +179,12 @@ struct LocalNode<'a> {
     /// The logged-in user, or `None` if the cluster has no users.
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<String>,
-    /// If the user may not read alerts and metrics, the reason for the denial. The frontend then stops
-    /// requesting alerts and metrics, because the denied requests would flood the audit log.
+    /// If the user may not read what spans all teams, the reason for the denial. The frontend then stops
+    /// requesting that, because the denied requests would flood the audit log.
     #[serde(skip_serializing_if = "Option::is_none")]
     no_system: Option<String>,
+    /// Whether the user may read some services, and so their alerts and charts.
+    has_services: bool,
 }
 
 /// Returns the RBAC operation that controls read access to cluster-wide data.
@@ -200,6 +202,7 @@ fn here<'d>(dashboard: &'d Dashboard, principal: &Principal) -> LocalNode<'d> {
         error: info.error,
         user: principal.policy.has_users().then(|| principal.name()),
         no_system: (!principal.may(&system())).then(|| principal.explain(&system()).message),
+        has_services: principal.permissions.reach(Verb::Read, Kind::Service),
     }
 }
 

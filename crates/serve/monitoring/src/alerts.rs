@@ -48,6 +48,8 @@ pub struct Alert {
     pub severity: Severity,
     /// The name of the affected node, service or container.
     pub about: String,
+    /// The labels that name the team and application, if the alert is about a service or container.
+    owner: Option<BTreeMap<String, String>>,
     /// A short description of the problem and its cause.
     pub summary: String,
     /// The suggested remedy. It may end with a command in backticks.
@@ -67,11 +69,14 @@ pub struct Alert {
 }
 
 impl From<Alert> for api::Alert {
-    fn from(Alert { rule, severity, about, summary, advice, since, is_of_cluster, .. }: Alert) -> Self {
+    fn from(
+        Alert { rule, severity, about, owner, summary, advice, since, is_of_cluster, .. }: Alert,
+    ) -> Self {
         Self {
             rule: rule.into_owned(),
             severity,
             about,
+            owner,
             summary,
             advice,
             since,
@@ -88,6 +93,7 @@ impl Alert {
             rule: rule.into(),
             severity,
             about: about.into(),
+            owner: None,
             summary: String::new(),
             advice: String::new(),
             since: Timestamp::MAX,
@@ -95,6 +101,20 @@ impl Alert {
             is_of_cluster: false,
             pending_for: Duration::ZERO,
             is_notified: false,
+        }
+    }
+
+    /// Shows the alert to those who may read the service or container with these labels.
+    fn owned_by(mut self, labels: &BTreeMap<String, String>) -> Alert {
+        self.owner = Some(gantry_model::team::owner_labels(labels));
+        self
+    }
+
+    /// Like [`Self::owned_by`], for the service or job that the alert is about.
+    fn of_service(self, state: &gantry_planner::State) -> Alert {
+        match state.service_named(&self.about) {
+            Some(service) => self.owned_by(&service.spec.labels),
+            None => self,
         }
     }
 

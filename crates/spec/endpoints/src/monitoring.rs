@@ -75,6 +75,8 @@ pub struct StatusReport {
     pub cluster: Option<ClusterSummary>,
     /// Whether this node is a worker, and so reports only its own alerts.
     pub is_worker: bool,
+    /// Whether the report covers only the services and containers that the client may read.
+    pub is_filtered: bool,
 }
 
 /// The overall health status. Silenced alerts are ignored.
@@ -133,6 +135,10 @@ pub struct Alert {
     pub severity: Severity,
     /// The affected node, service or container.
     pub about: String,
+    /// For an alert about a service or container, the labels that name its team and application. Others are shown
+    /// only to those who may read `system`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<std::collections::BTreeMap<String, String>>,
     /// Description of the problem and its cause.
     pub summary: String,
     /// Suggested remedy, with commands in backticks.

@@ -3,6 +3,7 @@
 use crate::Labels;
 use crate::name::{InvalidName, NameSyntax};
 use crate::terms::{Kind, UnknownTerm, Verb};
+use gantry_model::service::LABEL_STACK;
 use gantry_model::team::TEAM_LABEL;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -30,7 +31,7 @@ pub struct Grant {
     pub kinds: BTreeSet<Kind>,
     /// Exact names, or prefixes followed by `*`. Empty matches all names.
     pub names: BTreeSet<String>,
-    /// Labels that an object must have. The term `team=` selects the label that stores the team.
+    /// Labels that an object must have. The terms `team=` and `application=` select the labels that store those.
     pub labels: Labels,
 }
 
@@ -58,7 +59,7 @@ enum Problem {
     Label(String),
     #[error("{0} has conflicting values in one grant. Use a separate grant for each value")]
     ConflictingLabel(String),
-    #[error("unknown key {0}=: expected team=, kind=, label= or name=")]
+    #[error("unknown key {0}=: expected team=, application=, kind=, label= or name=")]
     UnknownKey(String),
     #[error("expected a verb such as read, or a role such as viewer")]
     Empty,
@@ -93,7 +94,11 @@ impl FromStr for Grant {
 
 /// Returns the term that selects a label, without its value.
 pub fn selector(key: &str) -> String {
-    if key == TEAM_LABEL { "team".to_owned() } else { format!("label={key}") }
+    match key {
+        TEAM_LABEL => "team".to_owned(),
+        LABEL_STACK => "application".to_owned(),
+        _ => format!("label={key}"),
+    }
 }
 
 impl Grant {
@@ -125,6 +130,7 @@ impl Grant {
                 self.names.insert(name.to_owned());
             }
             Some(("team", team)) => return self.add(&format!("label={TEAM_LABEL}={team}")),
+            Some(("application", name)) => return self.add(&format!("label={LABEL_STACK}={name}")),
             Some(("label", label)) => {
                 let pair = label.split_once('=').filter(|(key, _)| !key.is_empty());
                 let (key, value) = pair.ok_or_else(|| Problem::Label(word.to_owned()))?;

@@ -53,7 +53,7 @@ pub mod throttle;
 pub use grant::Grant;
 pub use name::InvalidName;
 pub use operation::Operation;
-pub use permissions::Permissions;
+pub use permissions::{Binding, Permissions};
 pub use policy::{Identity, Policy};
 pub use terms::{Kind, Limit, Verb};
 

@@ -3,6 +3,7 @@
 use crate::rules::Rules;
 use crate::team::Allowance;
 use crate::{Kind, Labels, Operation, Verb};
+use gantry_model::service::LABEL_STACK;
 use gantry_model::team::{DEFAULT_TEAM, TEAM_LABEL};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -20,6 +21,28 @@ pub struct Permissions {
     pub(crate) scope: Option<Arc<Rules>>,
     /// The teams with which other teams share objects.
     pub(crate) shares: Arc<[(String, Arc<Allowance>)]>,
+    /// What [`Self::applications`] use besides their own objects. The policy does not know that, and leaves it empty.
+    pub bindings: Arc<[Binding]>,
+}
+
+/// An object that a service of an application uses, such as the URL of an add-on or an external network.
+#[derive(Debug)]
+pub struct Binding {
+    /// The kind of the object.
+    pub kind: Kind,
+    /// Its name.
+    pub name: String,
+    /// Its team.
+    pub team: String,
+    /// The labels of the service.
+    pub service_labels: Labels,
+}
+
+impl Binding {
+    fn covers(&self, operation: &Operation<'_>) -> bool {
+        matches!(operation.verb, Verb::Read | Verb::Use)
+            && (operation.kind, operation.name, operation.team()) == (self.kind, &self.name, Some(&self.team))
+    }
 }
 
 impl Permissions {
@@ -38,7 +61,7 @@ impl Permissions {
     }
 
     /// Returns whether `operation` is allowed. An object that is shared with a team can be read and used like
-    /// one of that team's own.
+    /// one of that team's own, and one that an application is bound to like one of that application's.
     pub fn allow(&self, operation: &Operation<'_>) -> bool {
         let is_granted = |operation: &Operation<'_>| self.layers().all(|rules| rules.allows(operation));
         let as_own = |team: &String| {
@@ -49,6 +72,9 @@ impl Permissions {
         is_granted(operation)
             || operation.kind.is_workload()
                 && self.shares.iter().any(|(team, it)| it.covers(operation) && as_own(team))
+            || (self.bindings.iter()).any(|it| {
+                it.covers(operation) && is_granted(&Operation { labels: &it.service_labels, ..*operation })
+            })
     }
 
     /// Returns whether the token or socket scope denies `operation`.
@@ -81,7 +107,12 @@ impl Permissions {
 
     /// Returns the first team that the client's grants name, or else the default team.
     pub fn first_team(&self) -> &str {
-        self.layers().find_map(Rules::first_team).unwrap_or(DEFAULT_TEAM)
+        self.layers().flat_map(|rules| rules.values(TEAM_LABEL)).next().unwrap_or(DEFAULT_TEAM)
+    }
+
+    /// Returns the applications that the client's grants name.
+    pub fn applications(&self) -> BTreeSet<&str> {
+        self.layers().flat_map(|rules| rules.values(LABEL_STACK)).collect()
     }
 
     /// Returns the label keys that appear in the label restrictions of the client's grants.

@@ -129,10 +129,14 @@ impl Rules {
         self.all.push(rule);
     }
 
-    pub fn first_team(&self) -> Option<&str> {
-        self.all.iter().find_map(|rule| {
-            rule.labels.get(TEAM_LABEL).map(String::as_str).or_else(|| rule.within.as_ref()?.first_team())
-        })
+    /// Returns the values that the rules select for a label, in the order of the grants.
+    pub fn values(&self, key: &str) -> Vec<&str> {
+        let mut values = Vec::new();
+        for rule in self.all.iter().take_while(|_| self.keys.contains(key)) {
+            values.extend(rule.labels.get(key).map(String::as_str));
+            values.extend(rule.within.iter().flat_map(|rules| rules.values(key)));
+        }
+        values
     }
 
     /// Returns whether any rule grants `verb` on `kind`, ignoring name and label restrictions.

@@ -65,6 +65,9 @@ fn headline(report: &StatusReport, firing: &[&Alert]) -> String {
                 "{alerts} {ready_nodes}/{nodes} nodes ready, {complete_services}/{services} services ready{stopped}."
             )
         }
+        None if report.is_filtered && !report.is_worker => {
+            format!("{alerts} This covers only your services and containers.")
+        }
         None if report.is_worker => {
             format!(
                 "{alerts} This node is a worker. To see the cluster status, run this command on a manager."
@@ -119,12 +122,14 @@ mod tests {
             advice: "Run `gantry logs web`".into(),
             since: Timestamp::UNIX_EPOCH,
             is_of_cluster: false,
+            owner: None,
             node: "node2".into(),
             silenced_by: Vec::new(),
         };
         let alerts: Vec<Alert> = severities.iter().map(alert).collect();
         let unknown: Vec<String> = unknown.iter().map(ToString::to_string).collect();
         StatusReport {
+            is_filtered: false,
             status: OverallStatus::new(&alerts, &unknown),
             alerts,
             unknown,

@@ -284,6 +284,7 @@ mod tests {
             advice: "Do this".into(),
             since: jiff::Timestamp::UNIX_EPOCH,
             is_of_cluster: false,
+            owner: None,
             node: String::new(),
             silenced_by: Vec::new(),
         };

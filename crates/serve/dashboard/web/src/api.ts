@@ -26,8 +26,10 @@ export function connect(path: string): WebSocket {
 /** Whether this browser is logged in; undefined until that is known. */
 export const isIn = signal<boolean | undefined>(undefined);
 
-/** The reason this user cannot view alerts and metrics; empty if access is allowed. */
+/** The reason this user cannot view what spans all teams; empty if access is allowed. */
 export const noSystem = signal("");
+/** The reason this user cannot even view the alerts and charts of services. */
+export const noMonitoring = signal("");
 
 export class Refusal extends Error {
   constructor(readonly status: number, message: string) {
@@ -72,7 +74,8 @@ addEventListener("hashchange", () => refused.clear());
 
 /** Fetches JSON from a node's API. */
 export async function get(node: string, path: string, signal?: AbortSignal): Promise<Json> {
-  if (noSystem.peek() && /^\/(system\/df|gantry\/(status|history|connections))/.test(path)) throw new Refusal(403, noSystem.peek());
+  const isOfNode = /^\/gantry\/history(\?span=\w+)?$/.test(path);
+  if (noSystem.peek() && (isOfNode || /^\/(system\/df|gantry\/connections)/.test(path))) throw new Refusal(403, noSystem.peek());
   const address = at(node, path);
   if (refused.has(address)) throw refused.get(address);
   const answer = await ask(address, { signal }).catch((reason) => {

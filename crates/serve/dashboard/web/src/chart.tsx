@@ -2,7 +2,7 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import { noSystem, read } from "./api";
+import { noMonitoring, noSystem, read } from "./api";
 import { reachable } from "./live";
 import type { Charts } from "./schema";
 import { Card, usePolled } from "./ui";
@@ -149,7 +149,8 @@ export function Curves({ of, each = [], none = "No data yet. Metrics are collect
   const [span, setSpan] = useState("hour");
   const [isEach, setEach] = useState(false);
   const all = isEach ? each : of;
-  const shown = all.slice(0, MOST);
+  const refusal = all.some(({ parts }) => parts.some((part) => !part.of)) ? noSystem.value : noMonitoring.value;
+  const shown = refusal ? [] : all.slice(0, MOST);
   const readAll = (signal: AbortSignal) =>
     Promise.all(shown.map(async ({ label, parts }) => {
       const answers = await Promise.all(parts.map(({ way, of, id }) =>
@@ -160,7 +161,7 @@ export function Curves({ of, each = [], none = "No data yet. Metrics are collect
   const [answer] = usePolled(async (signal) => ({ span, all: await readAll(signal) }), 10_000, span, key);
   // Ignore data fetched for a different time range.
   const histories: { label: string; parts: Charts[] }[] | undefined = answer?.span === span ? answer.all : undefined;
-  if (noSystem.value) return <Card title="Usage unavailable"><p class="quiet">{noSystem.value}</p></Card>;
+  if (refusal) return <Card title="Usage unavailable"><p class="quiet">{refusal}</p></Card>;
   const known = (histories ?? []).filter((one) => one.parts.length > 0);
   const step = span === "hour" ? 10 : 300;
   const taken = known.flatMap((one) => one.parts.flatMap((part) => part.Times.map((time: number) => Math.round(time / step) * step)));

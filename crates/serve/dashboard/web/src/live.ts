@@ -1,7 +1,7 @@
 // Live cluster state, streamed from a manager.
 
 import { computed, signal } from "@preact/signals";
-import { ask, connect, read, isIn, noSystem } from "./api";
+import { ask, connect, read, isIn, noMonitoring, noSystem } from "./api";
 import type * as schema from "./schema";
 import { route, to } from "./route";
 import { many } from "./words";
@@ -14,6 +14,7 @@ export interface Here {
   Error?: string;
   User?: string;
   NoSystem?: string;
+  HasServices: boolean;
 }
 
 export interface Node {
@@ -188,6 +189,7 @@ export function follow(): void {
       if (way === "here" && !["applications", "deploy"].includes(kind) && former && former !== change.Here.NodeID) location.replace(to(kind, former, ...rest));
       here.value = change.Here;
       noSystem.value = change.Here.NoSystem ?? "";
+      noMonitoring.value = change.Here.HasServices ? "" : noSystem.value;
     }
     nodes.value = changed(nodes.value, change.Nodes, gone);
     services.value = changed(services.value, change.Services, gone);
@@ -210,9 +212,9 @@ async function again(): Promise<void> {
 
 /** Fetches the status. As in `gantry status`, it is unknown if the request fails. */
 export async function refreshStatus(signal?: AbortSignal): Promise<void> {
-  if (!here.value || noSystem.value) return void (status.value = undefined);
+  if (!here.value || noMonitoring.value) return void (status.value = undefined);
   const report = await read("here", "GetStatus", {}, AbortSignal.timeout(15_000)).catch((reason: Error): schema.StatusReport => (
-    { Status: "unknown", Alerts: [], Unknown: [`Failed to load status: ${reason.message}`], Cluster: null, IsWorker: false }
+    { Status: "unknown", Alerts: [], Unknown: [`Failed to load status: ${reason.message}`], Cluster: null, IsWorker: false, IsFiltered: false }
   ));
   if (!signal?.aborted) status.value = report;
 }

@@ -70,6 +70,7 @@ async fn check(last: Option<Scrape>, view: ContainerView) -> (String, Option<Scr
     let (id, name) = (view.id.to_string(), &view.name);
     let failure = |reason: String| {
         Alert::new(FAILURE_ALERT, Severity::Warning, name)
+            .owned_by(&view.spec.program.labels)
             .summary(format!("Cannot evaluate the alert rules of container {name}: {reason}."))
             .advice(format!(
                 "Check the container's labels {LABEL_PORT}, {LABEL_PATH} and {LABEL_RULE_PREFIX}*."
@@ -91,6 +92,7 @@ async fn check(last: Option<Scrape>, view: ContainerView) -> (String, Option<Scr
         let (series, value) = rule.violation(&samples, before)?;
         let value = (value * 1000.0).round() / 1000.0;
         let alert = Alert::new(rule_name.clone(), rule.severity, name)
+            .owned_by(&view.spec.program.labels)
             .summary(format!("{series} is {value} in container {name} (rule: {}).", rule.text))
             .advice(format!("Triggered by the container's label {LABEL_RULE_PREFIX}{rule_name}."));
         Some(alert.after(rule.pending_for.as_secs()))

@@ -40,7 +40,9 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().flat_map(|node| paths(&state, node)));
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(nodes.iter().filter_map(other_hostname));
-        alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));
+        alerts.extend(
+            monitor.alerts.invalid_routes.lock().evaluate(&state).into_iter().map(|it| it.of_service(&state)),
+        );
         alerts.extend(monitor.alerts.certificates.lock().evaluate(
             &state,
             &monitor.settings,
@@ -54,7 +56,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(super::fleet::evaluate(&state));
         alerts.extend(super::subnets::of_cluster(&state));
         alerts.extend(invalid_services(&state));
-        alerts.extend(jobs(&state, monitor.cluster.now()));
+        alerts.extend(jobs(&state, monitor.cluster.now()).into_iter().map(|it| it.of_service(&state)));
         let mut loops = monitor.alerts.crash_loops.lock();
         loops.observe(&state, monitor.cluster.now());
         let mut counts = ServiceCounts::default();
@@ -66,7 +68,8 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
             counts.complete += usize::from(
                 !is_stopped && status.running_tasks + status.finished_tasks >= status.desired_tasks,
             );
-            alerts.extend(service_alert(&state, service, &status, &loops, rules, now));
+            let own = service_alert(&state, service, &status, &loops, rules, now);
+            alerts.extend(own.into_iter().map(|it| it.owned_by(&service.spec.labels)));
         }
         *monitor.alerts.service_counts.lock() = Some(counts);
     }
@@ -117,6 +120,7 @@ fn invalid_services(state: &State) -> impl Iterator<Item = Alert> {
         let advice =
             format!("Update or remove the service. For details, run `gantry service inspect {name}`");
         Alert::new("InvalidResource", Severity::Critical, format!("service {name}"))
+            .owned_by(&service.spec.labels)
             .summary(summary)
             .advice(advice)
     })

@@ -43,7 +43,10 @@ impl HttpErrors {
         self.observe(gantry_task::spawn_blocking(move || ingress.metrics()).await.unwrap_or_default());
         self.0
             .iter()
-            .filter_map(|(id, samples)| samples.alert(&monitor.http_ingress.name_of(id)?, limit))
+            .filter_map(|(id, samples)| {
+                let service = monitor.http_ingress.service(id)?;
+                Some(samples.alert(&service.name, limit)?.owned_by(&service.owner_labels()))
+            })
             .collect()
     }
 

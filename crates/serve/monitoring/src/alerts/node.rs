@@ -29,7 +29,8 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     alerts.extend(job_trace(monitor));
     alerts.extend(faults(monitor));
     for view in monitor.engine.containers.each() {
-        alerts.extend(container(&view, limits).into_iter().chain(out_of_memory(&view)));
+        let own = container(&view, limits).into_iter().chain(out_of_memory(&view));
+        alerts.extend(own.map(|it| it.owned_by(&view.spec.program.labels)));
     }
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts

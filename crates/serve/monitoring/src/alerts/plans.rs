@@ -21,9 +21,10 @@ const DRAIN_PENDING_SECS: u64 = 60;
 pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
     let mut alerts = Vec::from_iter(recovery(state).or_else(|| state_backup(state, now.into())));
     for service in state.persistent_services().filter(|service| !service.plans.is_empty()) {
-        alerts.extend(plans::views(service).filter_map(|view| of_plan(service, view, now.into())));
-        alerts.extend(of_data(state, service));
-        alerts.extend(member::blocked_drains(state, service).next().map(|(_, reason)| {
+        let mut own =
+            Vec::from_iter(plans::views(service).filter_map(|view| of_plan(service, view, now.into())));
+        own.extend(of_data(state, service));
+        own.extend(member::blocked_drains(state, service).next().map(|(_, reason)| {
             let name = &service.spec.name;
             Alert::new("DrainBlocked", Severity::Warning, name)
                 .summary(format!("Service {name} still runs on a drained node: {reason}."))
@@ -32,6 +33,7 @@ pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
                 ))
                 .after(DRAIN_PENDING_SECS)
         }));
+        alerts.extend(own.into_iter().map(|it| it.owned_by(&service.spec.labels)));
     }
     alerts
 }

@@ -37,6 +37,7 @@ pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
         let mut moves = state.resources().all::<VolumeMove>().map(|item| item.status);
         let is_moving = moves.any(|status| status.phase.holds_tasks() && status.services.contains(service));
         Alert::new("VolumeUnavailable", Severity::Critical, service)
+            .owned_by(&task.service_labels)
             .since(task.created_at)
             .summary(format!("Service {service} is waiting for its data: {reason}."))
             .advice(UNAVAILABLE_ADVICE)

@@ -4,6 +4,7 @@ use super::{History, Point, Subject, TimeRange, Values};
 use crate::Monitor;
 use crate::metrics::number;
 use gantry_endpoints::monitoring::RouteHistory;
+use gantry_model::http_ingress::HttpIngressService;
 use gantry_router::protocol::RouteMetrics;
 use jiff::Timestamp;
 use std::collections::HashMap;
@@ -14,6 +15,11 @@ use std::time::Instant;
 const MAX_ROUTES: usize = 1_000;
 /// The maximum length of a rule with a history, in bytes.
 const MAX_RULE_LEN: usize = 1_024;
+
+/// Names a service together with its team, so that another team does not get the history by reusing the name.
+fn key(service: &HttpIngressService) -> String {
+    service.team.as_ref().map_or_else(|| service.name.clone(), |team| format!("{}@{team}", service.name))
+}
 
 /// Turns the reverse proxy's counters into samples.
 #[derive(Debug, Default)]
@@ -27,7 +33,9 @@ impl Sampler {
         let ingress = Arc::clone(&monitor.http_ingress);
         let mut counters = HashMap::new();
         for metrics in gantry_task::spawn_blocking(move || ingress.metrics()).await.unwrap_or_default() {
-            let Some(service) = monitor.http_ingress.name_of(&metrics.service) else { continue };
+            let Some(service) = monitor.http_ingress.service(&metrics.service).map(|it| key(&it)) else {
+                continue;
+            };
             let routes = metrics.routes.into_iter().filter(|(rule, _)| rule.len() <= MAX_RULE_LEN);
             counters.extend(routes.map(|(rule, own)| (Subject::Route(service.clone(), rule), own)));
         }
@@ -67,14 +75,17 @@ fn rates(old: RouteMetrics, new: RouteMetrics, seconds: f64) -> Values {
 }
 
 impl History {
-    /// Returns the history of the routes to the named `services`, or of all routes if there are no names.
-    pub fn routes(&self, services: &[String], span: TimeRange) -> Vec<RouteHistory> {
+    /// Returns the history of the routes to `services`.
+    pub fn routes<'s>(
+        &self,
+        services: impl Iterator<Item = &'s HttpIngressService>,
+        span: TimeRange,
+    ) -> Vec<RouteHistory> {
+        let names: HashMap<String, &String> = services.map(|service| (key(service), &service.name)).collect();
         let mut all = Vec::new();
         for (subject, track) in self.lock().iter() {
-            let Subject::Route(service, route) = subject else { continue };
-            if !services.is_empty() && !services.contains(service) {
-                continue;
-            }
+            let Subject::Route(key, route) = subject else { continue };
+            let Some(&service) = names.get(key) else { continue };
             let mut own =
                 RouteHistory { service: service.clone(), route: route.clone(), ..RouteHistory::default() };
             for Point { time, values: [requests, client, server, seconds, ..] } in track.points(span) {

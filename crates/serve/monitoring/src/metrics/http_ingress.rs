@@ -10,8 +10,12 @@ pub async fn metrics(monitor: &Monitor) -> Vec<Metric> {
     let http_ingress = Arc::clone(&monitor.http_ingress);
     let all = gantry_task::spawn_blocking(move || http_ingress.metrics()).await.unwrap_or_default();
     // Get service names from the agent, which also has them on workers.
-    let name =
-        |one: &Metrics| monitor.http_ingress.name_of(&one.service).unwrap_or_else(|| one.service.to_string());
+    let name = |one: &Metrics| {
+        monitor
+            .http_ingress
+            .service(&one.service)
+            .map_or_else(|| one.service.to_string(), |it| it.name.clone())
+    };
     let mut answers = Metric::new(catalog::HTTP_INGRESS_REQUESTS);
     let mut seconds = Metric::new(catalog::HTTP_INGRESS_REQUEST_SECONDS);
     let mut at_once = Metric::new(catalog::HTTP_INGRESS_REQUESTS_IN_FLIGHT);

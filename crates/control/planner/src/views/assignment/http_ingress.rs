@@ -132,7 +132,7 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
     let meshed = service.endpoint.ports.iter().filter(meshed);
     let unfinished = state.tasks_of_service(&service.id).filter(|task| !task.status.state.is_terminal());
     let dead = unfinished.filter_map(|task| state.node(&task.node_id)).filter(|node| node.status.gone);
-    let HttpIngressService { name, labels, application, aliases, .. } =
+    let HttpIngressService { name, labels, application, team, aliases, .. } =
         HttpIngressService::from_labels(&service.spec);
     Some(HttpIngressService {
         id: service.id.clone(),
@@ -140,6 +140,7 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
         labels: if is_servicesed { labels } else { BTreeMap::new() },
         relayed_ports: Vec::new(),
         application,
+        team,
         aliases,
         ports: declared_ports(&service.spec),
         is_scaled,

@@ -1,7 +1,7 @@
 // Routes with their certificates, request rates, errors and latencies.
 
 import { useState } from "preact/hooks";
-import { noSystem, read } from "../api";
+import { noMonitoring, read } from "../api";
 import { aligned, Chart } from "../chart";
 import { fromNodes } from "../everywhere";
 import { reachable, services } from "../live";
@@ -20,7 +20,7 @@ const keyOf = (route: { Route: string; Service: string }) => `${route.Route} →
 
 /** Polls the history of routes on all nodes, since each node's reverse proxy counts its own requests. */
 function useHistory(span: string, service: string[]): [RouteHistory[], string] {
-  const places = noSystem.value ? [] : reachable.value;
+  const places = noMonitoring.value ? [] : reachable.value;
   const look = async (signal: AbortSignal) => ({ span, ...await fromNodes(places, (place) => read(place.way, "ListRouteHistory", { span, service }, signal)) });
   const [answer] = usePolled(look, 10_000, span, service.join(), places.map((place) => place.way).join());
   return answer?.span === span ? [answer.found.flatMap(([, own]) => own), answer.silent] : [[], ""];
@@ -57,7 +57,7 @@ export default function Domains({ routes }: { routes: IngressRoute[] | undefined
 function Requests({ route, all, choose }: { route: IngressRoute; all: IngressRoute[]; choose: (key: string) => void }) {
   const [span, setSpan] = useState("hour");
   const parts = useHistory(span, [route.Service])[0].filter((one) => keyOf(one) === keyOf(route));
-  if (noSystem.value) return <Card title="Requests unavailable"><p class="quiet">{noSystem.value}</p></Card>;
+  if (noMonitoring.value) return <Card title="Requests unavailable"><p class="quiet">{noMonitoring.value}</p></Card>;
   const step = span === "hour" ? 10 : 300;
   const times = [...new Set(parts.flatMap((part) => part.Times.map((time) => Math.round(time / step) * step)))].sort((a, b) => a - b);
   const line = (label: string, series: Series) => {

@@ -1,7 +1,7 @@
 // Overview page: alerts, nodes and their tasks, and node connectivity.
 
 import { useRef } from "preact/hooks";
-import { act, noSystem } from "../api";
+import { act, noMonitoring } from "../api";
 import { Curves, ofNode } from "../chart";
 import { useFlights } from "../flights";
 import { Load, useLoads } from "../load";
@@ -51,7 +51,7 @@ function OneMachine({ name }: { name: string }) {
 
 function Alerts() {
   const report = status.value;
-  if (noSystem.value) return <Card title="Alerts unavailable"><p class="quiet">{noSystem.value}</p></Card>;
+  if (noMonitoring.value) return <Card title="Alerts unavailable"><p class="quiet">{noMonitoring.value}</p></Card>;
   if (!report) return <Card title="Alerts"><p class="quiet">Loading…</p></Card>;
   const attention = many(firing.value.length, "active alert");
   const title = { ok: report.IsWorker ? "No alerts on this worker" : "No active alerts", unknown: "Status unknown", warning: attention, critical: attention }[report.Status];
@@ -61,7 +61,7 @@ function Alerts() {
       {report.IsWorker && <p class="quiet">Connect to a manager to view cluster status.</p>}
       {report.Alerts.length > 0
         ? <ul class="alerts">{report.Alerts.map((alert) => <Alarm key={`${alert.Rule} ${alert.About} ${alert.Node}`} alert={alert} />)}</ul>
-        : report.Status === "ok" && !report.IsWorker && <p class="quiet">All nodes, services and disks are healthy.</p>}
+        : report.Status === "ok" && !report.IsWorker && <p class="quiet">{report.IsFiltered ? "Your services and containers are healthy." : "All nodes, services and disks are healthy."}</p>}
     </Card>
   );
 }
@@ -91,7 +91,7 @@ function Alarm({ alert }: { alert: Alert }) {
       <p><strong>{alert.Summary}</strong> <span class="quiet">{ago(alert.Since)}</span> {link && <a href={link}>View {alert.About}</a>}</p>
       <p>{advice}</p>
       {command && <Command text={command} />}
-      <p>{alert.SilencedBy ? <>Silenced by <a href={to("resources")}>{alert.SilencedBy.join(", ")}</a></> : <button type="button" class="small" onClick={() => askToSilence(alert)}>Silence</button>}</p>
+      <p>{alert.SilencedBy ? <>Silenced by <a href={to("resources")}>{alert.SilencedBy.join(", ")}</a></> : !status.value?.IsFiltered && <button type="button" class="small" onClick={() => askToSilence(alert)}>Silence</button>}</p>
     </li>
   );
 }

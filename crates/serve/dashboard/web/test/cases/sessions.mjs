@@ -43,7 +43,7 @@ export async function provider(page) {
   if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/login.png` });
   await press(page, "Log in with corp");
   await see(page, "Logged in as carol");
-  await see(page, "the permission read,kind=system is missing");
+  await see(page, "Your services and containers are healthy.");
   if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/overview-carol.png` });
   check(!page.url().includes("code="), "the authorization code is still in the URL");
   await open(page, "Services");
