@@ -21,6 +21,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a team at its limits on a node harms only itself", limits),
     full("no container joins an application's network that is not attachable", not_attachable),
     full("a grant on one application covers its bindings, alerts and charts", one_application),
+    full("an application is transferred with all that it owns, also on a node that is down", transfer),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -338,4 +339,53 @@ fn one_application(site: &Fixture) {
     });
     has(&chart("foreign").expect_err("a refusal"), &["read,kind=container"]);
     has(&own.get("gantry/history").expect_err("a refusal"), &["read,kind=system"]);
+}
+
+fn transfer(site: &Fixture) {
+    let (old, new, root) = (member(site, "old"), member(site, "new"), site.cli(1));
+    succeeds(&old.with_input("secret create key -", b"marker"));
+    let file = |version: u8| {
+        up(site, &format!(
+            "{{name: app, secrets: {{key: {{external: true}}}}, configs: {{page: {{content: marker}}}}, volumes: {{data: {{}}}},
+              services: {{web: {{build: {{context: ., dockerfile_inline: \"FROM IMAGE\\nVOLUME /cache\\nENV V={version}\"}},
+              secrets: [key], configs: [page], volumes: ['data:/data'], x-gantry: {{host: app.test, port: 80}},
+              deploy: {{placement: {{constraints: [node.hostname=={}]}}}}}}}}}}",
+            site.hostname(3)
+        ))
+    };
+    root.ok(&format!("node demote {}", site.hostname(3)));
+    old.ok(&file(1));
+    old.ok(&format!("{} --build --snapshot", file(2)));
+    old.ok("compose -p app exec -T web touch /data/marker /cache/marker");
+    let (container, volumes) = (site.docker(3).ok("ps -q"), site.docker(3).ok("volume ls -q"));
+    assert_eq!(volumes.lines().count(), 4, "two volumes and their snapshots: {volumes}");
+
+    has(&old.fails("team transfer app new").err, &["only administrators"]);
+    has(
+        &root.fails("team transfer app new").err,
+        &["team update new --allow-add use,kind=secret,name=key,team=old"],
+    );
+    root.ok("team update new --allow-add use,kind=secret,name=key,team=old");
+    old.ok(&format!("{SERVICE} --name client --replicas 0 --network app_default {IMAGE}"));
+    has(&root.fails("team transfer app new").err, &["network app_default belongs to team new"]);
+    old.ok("service rm client");
+    assert_eq!(new.ok("service ls -q"), "", "a refused transfer has an effect");
+
+    site.kill_daemon(3);
+    root.ok("team transfer app new");
+    site.start_daemon(3);
+    shows(&site.socket_on(3, "new"), "ps -q", &container);
+    assert_eq!(site.socket_on(3, "new").ok("volume ls -q"), volumes);
+    for line in ["ps -aq", "volume ls -q"] {
+        assert_eq!(site.socket_on(3, "old").ok(line), "", "{line}");
+    }
+    for line in ["service ls -q", "config ls -q", "images -q app-web", "resource ls -q release"] {
+        assert_eq!((old.ok(line).is_empty(), new.ok(line).is_empty()), (true, false), "{line}");
+    }
+    has(&old.fails(&file(3)).err, &["app"]);
+    new.ok("rollback -p app");
+    new.ok(&format!("{} --build", file(3)));
+    new.ok("compose -p app exec -T web ls /data/marker /cache/marker");
+    new.ok("down -v -p app");
+    assert!(!site.docker(3).ok("volume ls -q").lines().any(|name| name == "app_data"));
 }

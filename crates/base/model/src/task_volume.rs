@@ -156,11 +156,15 @@ pub fn aside_name(volume: &str, restore: &str) -> String {
 /// Returns whether `name` has the form of a [`snapshot_name`] or an [`aside_name`]. Rollbacks trust those
 /// names, so users cannot create such a volume.
 pub fn is_copy_name(name: &str) -> bool {
+    original_name(name).is_some()
+}
+
+/// Returns the name of the volume that the volume `name` is a copy of, if it [is one](is_copy_name).
+pub fn original_name(name: &str) -> Option<&str> {
     let is_time =
         |id: &str| id.split_once('T').is_some_and(|(day, _)| day.len() == 8 && day.parse::<u32>().is_ok());
-    [SNAPSHOT_INFIX, SET_ASIDE_INFIX]
-        .iter()
-        .any(|infix| name.rsplit_once(infix).is_some_and(|(_, id)| is_time(id)))
+    let mut parts = [SNAPSHOT_INFIX, SET_ASIDE_INFIX].into_iter().filter_map(|infix| name.rsplit_once(infix));
+    parts.find(|(_, id)| is_time(id)).map(|(original, _)| original)
 }
 
 /// Returns the labels that a copy of a volume keeps, so that the same users have access to it. It belongs to

@@ -2,11 +2,12 @@
 
 use crate::names::InvalidName;
 use crate::service::{LABEL_STACK, ServiceSpec};
+use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The label in which the server stores an object's team. Admission sets it, and no update can change it. On a
+/// The label in which the server stores an object's team. Admission sets it, and only a [`Transfer`] changes it. On a
 /// node, the label reserves the node for that team.
 pub const TEAM_LABEL: &str = "gantry.team";
 /// The team of the objects without [`TEAM_LABEL`]. An image without the label belongs to no team.
@@ -63,6 +64,41 @@ pub fn check_name(name: &str) -> Result<(), InvalidName> {
 pub fn named_owner(spec: &ServiceSpec) -> Result<String, InvalidOwnerLabel> {
     let Some(name) = spec.labels.get(TEAM_LABEL) else { return Ok(String::new()) };
     check_name(name).map(|()| name.clone()).map_err(InvalidOwnerLabel)
+}
+
+/// The record that an application has changed its team. Each node applies it to its own objects, whenever it learns
+/// of it, so a transfer needs no node to be up.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Transfer {
+    /// The key of the record. The keys sort in the order of the transfers.
+    pub name: String,
+    /// The name of the application.
+    pub application: String,
+    /// The team that had it.
+    pub from: String,
+    /// The team that has got it.
+    pub to: String,
+    /// When that happened. What the former team creates later stays with it.
+    pub time: Timestamp,
+    /// The names of the application's services, which are a part of the names of their anonymous volumes.
+    pub services: BTreeSet<String>,
+    /// The IDs of its images. The label of an image cannot change, so this record overrides it.
+    pub images: BTreeSet<String>,
+}
+
+impl Transfer {
+    /// Returns whether a container or volume with these labels is a part of the application, in either team.
+    pub fn has(&self, labels: &BTreeMap<String, String>) -> bool {
+        let is_named = |key: &&str| labels.get(*key) == Some(&self.application);
+        [LABEL_STACK, "com.docker.compose.project"].iter().any(is_named)
+    }
+
+    /// Returns the team of an object after `transfers`, which must be in order. `covers` says whether a transfer is
+    /// about the object. Applying the same transfers to the result changes nothing.
+    pub fn final_team<'t>(transfers: &'t [Self], team: &'t str, covers: impl Fn(&Self) -> bool) -> &'t str {
+        transfers.iter().fold(team, |team, it| if it.from == team && covers(it) { &it.to } else { team })
+    }
 }
 
 /// An owner's quota and usage, as returned by `GET /gantry/quotas`.

@@ -119,6 +119,11 @@ pub enum Request {
     RemoveResource(ResourceKey),
     Deploy(Box<Submission>),
     Remove(Box<removal::Submission>),
+    /// Gives an application to another team.
+    Transfer {
+        application: String,
+        team: String,
+    },
     RaiseFeatureVersion,
     /// Starts a live migration. The new task gets the ID `fresh`.
     BeginMove {
@@ -246,6 +251,7 @@ impl Request {
                 | Self::PutStatus(_)
                 | Self::RemoveResource(_)
                 | Self::Deploy(_)
+                | Self::Transfer { .. }
                 | Self::Plan { .. }
                 | Self::RaiseFeatureVersion
                 | Self::BeginMove { .. }

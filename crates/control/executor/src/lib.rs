@@ -255,6 +255,11 @@ impl Executor for NodeExecutor {
         Ok(gantry_task::spawn_blocking(follow).await??)
     }
 
+    async fn apply_transfers(&self, transfers: &[gantry_model::team::Transfer]) -> Result<(), TaskError> {
+        self.engine.volumes.change_teams(transfers).await?;
+        Ok(self.engine.containers.change_teams(transfers).await?)
+    }
+
     async fn learn_networks(&self, wanted: &[Network]) {
         wanted.clone_into(&mut self.own_networks.write());
         let (networks, wanted) = (Arc::clone(&self.networks), wanted.to_vec());

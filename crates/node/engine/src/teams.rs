@@ -5,6 +5,7 @@
 
 use crate::context::Context;
 use crate::error::{Conflict, Result};
+use gantry_model::digest::ImageId;
 use gantry_model::team::{TEAM_LABEL, team_of};
 use std::collections::BTreeMap;
 
@@ -15,16 +16,28 @@ pub trait TeamPolicy: Send + Sync {
     /// Returns whether `team` may use an object of another team, which has this kind, name and labels.
     fn is_shared(&self, team: &str, kind: &'static str, name: &str, labels: &Labels) -> bool;
 
+    /// Returns the labels of an image, with the team that has it now.
+    fn image_labels(&self, id: &ImageId, labels: Labels) -> Labels;
+
     /// Returns how many bytes of secrets and configs the containers of `team` may have on this node, if that is limited.
     fn file_limit(&self, team: &str) -> Option<u64>;
 }
 
 impl Context {
+    /// Fails unless an object with the labels `own` may use an image. One that was pulled or loaded has no team.
+    pub fn check_image_team(&self, own: &Labels, name: &str, id: &ImageId, labels: &Labels) -> Result<()> {
+        if !labels.contains_key(TEAM_LABEL) {
+            return Ok(());
+        }
+        let current = self.teams.get().map(|teams| teams.image_labels(id, labels.clone()));
+        self.check_team(own, "image", name, current.as_ref().unwrap_or(labels))
+    }
+
     /// Fails unless an object with the labels `own` may use the one with the labels `other`.
     pub fn check_team(&self, own: &Labels, kind: &'static str, name: &str, other: &Labels) -> Result<()> {
         let team = team_of(own);
         let is_shared = || self.teams.get().is_some_and(|teams| teams.is_shared(team, kind, name, other));
-        if team == team_of(other) || kind == "image" && !other.contains_key(TEAM_LABEL) || is_shared() {
+        if team == team_of(other) || is_shared() {
             return Ok(());
         }
         Err(Conflict::OtherTeam { kind, name: name.to_owned(), team: team.to_owned() }.into())

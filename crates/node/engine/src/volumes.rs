@@ -16,6 +16,7 @@ mod replace;
 mod shared;
 mod snapshots;
 mod standby;
+mod teams;
 mod transfer;
 mod uses;
 

@@ -146,6 +146,7 @@ const TABLE: &[(&str, Requirement)] = &[
         "POST /gantry/applications/{name}/restart /gantry/applications/{name}/redeploy",
         Any(Operate, Kind::Service),
     ),
+    ("POST /gantry/applications/{name}/transfer", Everything),
     ("GET /gantry/removals/{name}", Any(Read, Kind::Service)),
     ("POST /gantry/settled", Any(Read, Kind::Service)),
     ("GET /gantry/applications/{name}/snapshots", Any(Read, Kind::Service)),

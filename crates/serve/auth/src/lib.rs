@@ -178,6 +178,10 @@ impl gantry_engine::TeamPolicy for ClusterTeams {
         kind.parse().is_ok_and(|kind| policy.team_may(team, &Operation::new(Verb::Use, kind, &name, labels)))
     }
 
+    fn image_labels(&self, id: &gantry_model::digest::ImageId, labels: Labels) -> Labels {
+        self.0.policy().unwrap_or_default().image_labels(&id.to_string(), labels)
+    }
+
     fn file_limit(&self, team: &str) -> Option<u64> {
         self.0.policy().unwrap_or_default().limits(team).get(Limit::SecretBytes)
     }

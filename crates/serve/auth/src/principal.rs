@@ -147,6 +147,11 @@ impl Principal {
         self.may(&Operation::new(Verb::Read, kind, name, labels))
     }
 
+    /// Returns the labels by which access to an image is decided.
+    pub fn image_labels(&self, image: &gantry_images::Image) -> Labels {
+        self.policy.image_labels(&image.id.to_string(), crate::lookup::image_labels(&image.config))
+    }
+
     /// Requires permission for `operation`. A streaming response is aborted if the permission is later
     /// revoked.
     ///

@@ -119,6 +119,15 @@ endpoints! {
         name: String,
     } -> 204 Empty;
 
+    /// Gives an application to another team, with its services, releases, networks, secrets, configs, volumes, images
+    /// and backups. Fails if a service would then use something that its team may not.
+    TransferApplication: POST "/gantry/applications/{name}/transfer" {
+        /// The name of the application.
+        name: String,
+        /// The team that gets it.
+        team: String,
+    } -> 204 Empty;
+
     /// Creates a standalone container from a service spec, as for `compose run`. If the service's data is on
     /// another node, the container is created on that node.
     CreateOneOffContainer: POST "/gantry/services/containers" {

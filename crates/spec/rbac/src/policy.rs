@@ -3,8 +3,8 @@
 use crate::record::{Entry, Group, Record, RecordType, Role, Socket, Team, Token, User};
 use crate::rules::Rules;
 use crate::team::{Allowance, Limits};
-use crate::{Kind, Operation, Permissions, Verb, role};
-use gantry_model::team::DEFAULT_TEAM;
+use crate::{Kind, Labels, Operation, Permissions, Verb, role};
+use gantry_model::team::{DEFAULT_TEAM, TEAM_LABEL, Transfer};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
@@ -56,6 +56,7 @@ pub struct Policy {
     teams: HashMap<String, Arc<Allowance>>,
     /// Those of `teams` that have objects of other teams.
     shares: Arc<[(String, Arc<Allowance>)]>,
+    transfers: Vec<Transfer>,
 }
 
 impl Policy {
@@ -93,7 +94,8 @@ impl Policy {
         let teams = HashMap::from_iter(all().map(|team| (team.name.clone(), Arc::new(Allowance::new(team)))));
         let sharing = all().filter(|team| team.allow.iter().any(|grant| grant.team().is_some()));
         let shares = sharing.map(|team| (team.name.clone(), Arc::clone(&teams[&team.name]))).collect();
-        Self { has_users, teams, shares, ..policy }
+        let transfers = policy.all::<Transfer>().map(|(_, it)| it.clone()).collect();
+        Self { has_users, teams, shares, transfers, ..policy }
     }
 
     /// Returns whether the cluster has a team besides the default one.
@@ -116,6 +118,14 @@ impl Policy {
             None => operation.kind == Kind::Image,
         };
         is_own || self.teams.get(team).is_some_and(|allowance| allowance.covers(operation))
+    }
+
+    /// Returns the labels of the image with this ID, with the team that has it now.
+    pub fn image_labels(&self, id: &str, mut labels: Labels) -> Labels {
+        if let Some(team) = labels.get_mut(TEAM_LABEL) {
+            *team = Transfer::final_team(&self.transfers, team, |it| it.images.contains(id)).to_owned();
+        }
+        labels
     }
 
     /// Returns the limits of a team.

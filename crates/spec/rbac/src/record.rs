@@ -3,7 +3,7 @@
 use crate::name::{InvalidName, NameSyntax};
 use crate::{Grant, Limit};
 use gantry_model::list::Keyed;
-use gantry_model::team::DEFAULT_TEAM;
+use gantry_model::team::{DEFAULT_TEAM, Transfer};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -231,6 +231,7 @@ record_types! {
     User = "user",
     Password = "password",
     Team = "team",
+    Transfer = "transfer",
     Group = "group",
     Role = "role",
     Token = "token",
@@ -271,7 +272,7 @@ impl Record {
             | Self::Group(Group { grants, .. })
             | Self::Role(Role { grants, .. }) => grants,
             Self::Token(Token { only, .. }) | Self::Socket(Socket { only, .. }) => only,
-            Self::Password(_) | Self::Provider(_) => &[],
+            Self::Password(_) | Self::Provider(_) | Self::Transfer(_) => &[],
         }
     }
 }

@@ -9,7 +9,9 @@ use gantry_model::overlay::OverlayState;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::{Goal, Task, TaskState, TaskStatus};
+use gantry_model::team::Transfer;
 use gantry_model::volume_move::MoveAssignment;
+use gantry_rbac::record::RecordType;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -31,6 +33,8 @@ struct Worker {
     move_client: MoveClient,
     /// Volume moves last applied by the executor. `None` initially and after an error.
     moves: Option<Vec<MoveAssignment>>,
+    /// The transfers of applications that the executor has applied.
+    transfers: Vec<Transfer>,
     /// The previous assignment.
     before: Option<Arc<ReceivedAssignment>>,
 }
@@ -48,6 +52,7 @@ pub async fn run(agent: Agent) {
         cluster_volumes: ClusterVolumes::new(agent.clone()),
         move_client: move_client(&agent.shared.config, agent.shared.stop.clone()),
         moves: None,
+        transfers: Vec::new(),
         before: None,
     };
     let first = assignment.borrow_and_update().clone();
@@ -137,6 +142,7 @@ impl Worker {
             self.agent.shared.config.executor.follow_standbys(&assignment.standbys, &self.move_client);
         }
         self.before = Some(Arc::clone(received));
+        self.follow_transfers().await;
         self.follow_moves().await;
         self.cluster_volumes.follow(&assignment.csi_operations);
         let listed: BTreeSet<TaskId> = assignment.task_ids().collect();
@@ -149,6 +155,21 @@ impl Worker {
         }
         self.agent.shared.followed.send_replace(received.index);
         self.agent.shared.applied.send_replace(listed);
+    }
+
+    /// Applies the latest assignment's transfers of applications. After an error, the next assignment repeats that.
+    async fn follow_transfers(&mut self) {
+        let entries = self.before.iter().flat_map(|it| it.assignment.rbac.entries.iter());
+        let transfers = Vec::from_iter(entries.filter_map(|it| Transfer::from_record(&it.record)).cloned());
+        if transfers == self.transfers {
+            return;
+        }
+        match self.agent.shared.config.executor.apply_transfers(&transfers).await {
+            Ok(()) => self.transfers = transfers,
+            Err(error) => {
+                tracing::error!(%error, "failed to change the team of a transferred application's containers and volumes")
+            }
+        }
     }
 
     /// Passes the latest assignment's volume moves to the executor.

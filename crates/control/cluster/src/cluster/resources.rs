@@ -75,6 +75,16 @@ impl Cluster {
         self.write(Request::Deploy(Box::new(submission))).await.map(drop)
     }
 
+    /// Gives an application to another team.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`gantry_planner::application::transfer::plan`] rejects that, this node is not a manager, or there is
+    /// no leader.
+    pub async fn transfer_application(&self, application: String, team: String) -> Result<()> {
+        self.write(Request::Transfer { application, team }).await.map(drop)
+    }
+
     /// Starts a removal that has passed admission.
     ///
     /// # Errors

@@ -82,6 +82,12 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
             change(manager, |state| application::removal::submit(state, &submission, manager.store.now()))
                 .await
         }
+        Request::Transfer { application, team } => {
+            change(manager, |state| {
+                Ok(application::transfer::plan(state, &application, &team, manager.store.now())?.1)
+            })
+            .await
+        }
         Request::RaiseFeatureVersion => change(manager, upgrade::raise).await,
         Request::BeginMove { task, node, fresh } => {
             change(manager, |state| {

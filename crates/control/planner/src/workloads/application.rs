@@ -16,6 +16,7 @@ pub mod removal;
 mod rollout;
 mod service_state;
 pub mod snapshot;
+pub mod transfer;
 
 pub use deployer::Deployer;
 pub use faults::new_faults;

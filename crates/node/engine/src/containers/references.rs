@@ -1,11 +1,47 @@
-//! Checks the containers and images that a new container refers to (see [`crate::teams`]).
+//! Checks the containers and images that a new container refers to, and changes the team of containers (see
+//! [`crate::teams`]).
 
 use super::Containers;
 use crate::error::{Conflict, Result, rejected};
 use gantry_model::container::{MountSource, Spec};
-use gantry_model::team::CONFINED_LABEL;
+use gantry_model::team::{CONFINED_LABEL, Transfer, set_team, team_of};
 
 impl Containers {
+    /// Applies `transfers`, which must be in order, to the containers that existed at their time.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a record cannot be written. The call can be repeated.
+    pub async fn change_teams(&self, transfers: &[Transfer]) -> Result<()> {
+        for container in self.index.all() {
+            let (old, created) = {
+                let record = container.record();
+                (record.spec.program.labels.clone(), record.created)
+            };
+            let team =
+                Transfer::final_team(transfers, team_of(&old), |it| created <= it.time && it.has(&old));
+            if team == team_of(&old) {
+                continue;
+            }
+            let set = |team: &str| {
+                let record = &mut *container.record();
+                set_team(&mut record.spec.program.labels, team);
+                for mount in &mut record.mounts {
+                    if let MountSource::Volume { labels, .. } = &mut mount.source {
+                        set_team(labels, team);
+                    }
+                }
+            };
+            let _operation = container.operation.lock().await;
+            if container.life.borrow().removed {
+                continue;
+            }
+            set(team);
+            self.index.save(&container).await.inspect_err(|_| set(team_of(&old)))?;
+        }
+        Ok(())
+    }
+
     /// Checks the containers that `spec` refers to and the images that it mounts.
     pub(super) fn check_references(&self, spec: &mut Spec) -> Result<()> {
         let own = spec.program.labels.clone();
@@ -32,7 +68,7 @@ impl Containers {
             if let MountSource::Image { name, id, .. } = &mut mount.source {
                 let reference = id.map_or_else(|| name.clone(), |id| id.to_string());
                 let image = self.image_for(&reference, None).map_err(rejected)?;
-                self.context.check_team(&own, "image", name, &image.program.labels)?;
+                self.context.check_image_team(&own, name, &image.id, &image.program.labels)?;
                 *id = Some(image.id);
             }
         }

@@ -6,7 +6,7 @@ use crate::daemon::Shared;
 use crate::routing::Routes;
 use gantry_auth::{Principal, admission};
 use gantry_endpoints::applications::{
-    CancelDeployment, GetReleaseFiles, GetSecretKey, InspectApplication, ListReleaseData,
+    CancelDeployment, GetReleaseFiles, GetSecretKey, InspectApplication, ListReleaseData, TransferApplication,
 };
 use gantry_http_server::ApiError;
 use gantry_planner::application;
@@ -33,6 +33,7 @@ pub(super) fn routes() -> Routes {
         .endpoint(removal::inspect)
         .endpoint(removal::clean_up)
         .endpoint(cancel)
+        .endpoint(transfer)
 }
 
 /// Returns the status of an application's recent deployments.
@@ -101,4 +102,26 @@ async fn cancel(
     }
     daemon.cluster.update_status::<Application>(&name, |_, status| status.cancel(&user)).await?;
     Ok(())
+}
+
+async fn transfer(
+    daemon: Shared,
+    principal: Principal,
+    TransferApplication { name, team }: TransferApplication,
+) -> Result<(), ApiError> {
+    let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());
+    principal.check_team(&team)?;
+    let planned = application::transfer::plan(&state, &name, &team, now)
+        .and_then(|(transfer, changes)| Ok((transfer, state.preview(now, &changes)?)));
+    let (transfer, after) = planned.map_err(gantry_cluster::Error::from)?;
+    let admitted =
+        admission::application::check_transfer(&daemon.authorizer, &principal, &transfer, [&state, &after]);
+    principal.audit_event.is_about("transfer", Application::KIND, &name);
+    principal.audit_event.has_result(&format!("from team {} to team {team}", transfer.from));
+    admitted.map_err(|mut error| {
+        error.message = format!("cannot transfer application {name} to team {team}: {}", error.reason());
+        error
+    })?;
+    daemon.cluster.transfer_application(name, team).await?;
+    Ok(daemon.cluster.settle().await?)
 }

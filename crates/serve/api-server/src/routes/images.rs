@@ -104,8 +104,14 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     let images = Arc::clone(&daemon.images);
     let mut found = blocking(&daemon, move |_| Ok(filter::select(&images, &filters))).await??;
     found.retain(|image| {
-        admission::may(&principal, Verb::Read, &image.id.to_string(), &image.repo_tags, &image.labels)
-            && !admission::is_hidden(&daemon.authorizer, &principal, &image.id)
+        let id = image.id.to_string();
+        admission::may(
+            &principal,
+            Verb::Read,
+            &id,
+            &image.repo_tags,
+            &principal.policy.image_labels(&id, image.labels.clone()),
+        ) && !admission::is_hidden(&daemon.authorizer, &principal, &image.id)
     });
     let parents: Vec<ImageId> = found.iter().filter_map(|image| image.parent).collect();
     // Intermediate images are listed only on request.
@@ -406,7 +412,7 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
         let is_unneeded =
             |image: &Image| image.names().all(|name| asked.contains(&name) && !needed.contains_key(&name));
         let fits = |image: &Image| {
-            let labels = gantry_auth::lookup::image_labels(&image.config);
+            let labels = principal.image_labels(image);
             filters.labels(&labels) && is_unneeded(image) && admission::may_remove(&principal, image, &labels)
         };
         let old = |image: &Image| until.is_none_or(|until| image.created().is_some_and(|made| made < until));

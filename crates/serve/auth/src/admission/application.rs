@@ -1,12 +1,13 @@
 //! Application-level permissions, which derive from the permissions on the application's services.
 
-use crate::Principal;
+use super::{Refusals, service};
 use crate::resource::{Resource, application_resource, release_service, service_pattern};
+use crate::{Authorizer, Principal};
 use gantry_http_server::ApiError;
 use gantry_model::service::Service;
-use gantry_model::team::team_of;
+use gantry_model::team::{Transfer, team_of};
 use gantry_planner::{State, application};
-use gantry_rbac::{Kind, Labels, Verb};
+use gantry_rbac::{Kind, Labels, Policy, Verb};
 use gantry_resources::Metadata;
 use gantry_resources::application::Application;
 use std::sync::Arc;
@@ -19,6 +20,39 @@ use std::sync::Arc;
 pub fn check_team(principal: &Principal, state: &State, name: &str, team: &str) -> Result<(), ApiError> {
     let other = application::owner_labels(state, name).filter(|labels| team_of(labels) != team);
     other.map_or(Ok(()), |labels| Err(principal.name_in_use("application", name, labels)))
+}
+
+/// Checks that after a transfer, which turns `before` into `after`, every service may still use all that it does.
+///
+/// # Errors
+///
+/// Returns 403 with everything that has to be shared or allowed first, or 409 for a hostname that the former team has too.
+pub fn check_transfer(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    transfer: &Transfer,
+    [before, after]: [&State; 2],
+) -> Result<(), ApiError> {
+    let (mut later, refusals) = (principal.clone(), Refusals::default());
+    later.policy = Arc::new(Policy::new(after.rbac().iter().cloned()));
+    for service in after.services().iter() {
+        let mut spec = service.spec.clone();
+        let checked = if transfer.services.contains(&spec.name) {
+            // This node's copies of the volumes do not have their new team yet.
+            let mounts = spec.task_template.container_spec.iter_mut().flat_map(|it| &mut it.mounts);
+            mounts
+                .filter(|it| application::transfer::is_own_volume(transfer, it))
+                .for_each(|it| it.source.clear());
+            service::write_in(authorizer, &later, after, &mut spec, None)
+        } else {
+            let was_allowed =
+                || service::template(authorizer, principal, before, &mut service.spec.clone()).is_ok();
+            service::template(authorizer, &later, after, &mut spec)
+                .or_else(|it| if was_allowed() { Err(it) } else { Ok(()) })
+        };
+        refusals.record(checked)?;
+    }
+    refusals.finish(Ok(()))
 }
 
 /// Requires the `verb` permission on every service of an application.

@@ -230,7 +230,7 @@ impl BuildPolicy for AdmittedBuild {
     }
 
     fn use_image(&self, name: &Reference, image: &Image) -> Result<(), Error> {
-        let labels = crate::lookup::image_labels(&image.config);
+        let labels = self.client.image_labels(image);
         let (id, shown) = (image.id.to_string(), name.clone().with_default_tag().familiar());
         self.decide(|principal| {
             let operation = Operation::new(Verb::Use, Kind::Image, &shown, &labels);

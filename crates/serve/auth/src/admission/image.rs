@@ -15,8 +15,8 @@ use std::sync::Arc;
 const SHORT_ID_LEN: usize = 12;
 
 /// Returns the labels of a local image, or `None` if it does not exist.
-pub fn labels(authorizer: &Authorizer, name: &str) -> Option<Labels> {
-    authorizer.node.images.get(name).ok().map(|image| crate::lookup::image_labels(&image.config))
+pub fn labels(authorizer: &Authorizer, principal: &Principal, name: &str) -> Option<Labels> {
+    authorizer.node.images.get(name).ok().map(|image| principal.image_labels(&image))
 }
 
 /// Returns whether the principal has `verb` on an image under its ID or any of its names.
@@ -84,7 +84,8 @@ pub(super) fn run(host: Admission<'_>, reference: &str) -> Result<String, ApiErr
 
 /// Checks that the team may use an image, if this node has it.
 pub(super) fn check_team(host: Admission<'_>, reference: &str) -> Result<(), ApiError> {
-    let (name, labels) = (familiar(reference), labels(host.authorizer, reference).unwrap_or_default());
+    let (name, labels) =
+        (familiar(reference), labels(host.authorizer, host.principal, reference).unwrap_or_default());
     host.defer(host.check_team(&Operation::new(Verb::Use, Kind::Image, &name, &labels)))
 }
 
@@ -109,7 +110,7 @@ pub(super) fn require_grant(
         }
         .map(|()| name);
     };
-    let (id, labels) = (image.id.to_string(), crate::lookup::image_labels(&image.config));
+    let (id, labels) = (image.id.to_string(), principal.image_labels(&image));
     if image.repo_tags.contains(&name) || reference.contains('@') {
         return principal.require(&Operation::new(verb, Kind::Image, &name, &labels)).map(|()| name);
     }
@@ -159,12 +160,7 @@ pub fn tag(
         return Ok(source);
     }
     let image = authorizer.node.images.get(&source)?;
-    principal.require(&Operation::new(
-        Verb::Create,
-        Kind::Image,
-        &name,
-        &crate::lookup::image_labels(&image.config),
-    ))?;
+    principal.require(&Operation::new(Verb::Create, Kind::Image, &name, &principal.image_labels(&image)))?;
     take_name(authorizer, principal, Verb::Update, &name).map(|()| image.id.to_string())
 }
 
@@ -232,6 +228,8 @@ fn take_name(authorizer: &Authorizer, principal: &Principal, verb: Verb, name: &
              names, such as the grant all,kind=image,name=TEAM/*"
         )));
     }
-    let holder = (!principal.is_unlimited() && !name.is_empty()).then(|| labels(authorizer, name)).flatten();
+    let holder = (!principal.is_unlimited() && !name.is_empty())
+        .then(|| labels(authorizer, principal, name))
+        .flatten();
     holder.map_or(Ok(()), |labels| principal.require(&Operation::new(verb, Kind::Image, name, &labels)))
 }

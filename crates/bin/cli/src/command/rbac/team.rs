@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::List;
 use clap::Subcommand;
+use gantry_endpoints::applications::TransferApplication;
 use gantry_endpoints::auth::{CreateTeam, InspectTeam, ListTeams, RemoveTeam, UpdateTeam};
 use gantry_rbac::api::RecordView;
 use gantry_rbac::record::Team;
@@ -37,6 +38,13 @@ pub enum Teams {
     /// Remove one or more teams that own nothing
     #[command(visible_alias = "remove")]
     Rm(Names),
+    /// Give an application to another team, with everything that it owns
+    Transfer {
+        /// Application name
+        application: String,
+        /// Name of the team that gets it
+        team: String,
+    },
     /// Change what a team may use, and its limits
     #[command(after_help = ALLOW_HELP)]
     Update {
@@ -69,6 +77,10 @@ impl Teams {
             Self::Inspect(arguments) => arguments.run(|name| InspectTeam { name }, context).await,
             Self::Ls(listing) => list(&context.client.call(ListTeams {}).await?).print(&listing.shape()),
             Self::Rm(Names { names }) => call_each(&names, |name| RemoveTeam { name }, context).await,
+            Self::Transfer { application, team } => {
+                call_each(&[application], |name| TransferApplication { name, team: team.clone() }, context)
+                    .await
+            }
             Self::Update { name, allow_add, allow_rm, limit } => {
                 let change = |team: &mut Team| {
                     team.allow = changed("grant", team.allow.drain(..), &allow_add, &allow_rm)?;

@@ -147,7 +147,7 @@ impl Submission {
 }
 
 /// Returns a spec's volume mounts, with the labels that they give a new volume.
-fn volume_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&Mount, &Labels)> {
+pub(super) fn volume_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&Mount, &Labels)> {
     static NONE: Labels = Labels::new();
     let mounts = spec.task_template.mounts().iter().filter(|it| matches!(it.r#type.as_str(), "" | "volume"));
     mounts.map(|mount| (mount, mount.volume_options.as_ref().map_or(&NONE, |options| &options.labels)))

@@ -75,7 +75,8 @@ impl EventVisibility {
             Kind::Image if self.daemon.images.resolve(id).is_ok() => actor.sees(
                 kind,
                 name,
-                &gantry_auth::admission::image::labels(&self.daemon.authorizer, id).unwrap_or_default(),
+                &gantry_auth::admission::image::labels(&self.daemon.authorizer, &actor, id)
+                    .unwrap_or_default(),
             ),
             Kind::Node => actor.permissions.reach(Verb::Read, kind),
             Kind::Network if is_predefined(name) => attributes.get("container").is_some_and(has_container),

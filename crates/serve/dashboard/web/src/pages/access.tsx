@@ -173,12 +173,19 @@ function Teams() {
     run: ({ allowed, limits }) =>
       act("here", `${path("team", team.Name)}?version=${team.Version}`, { ...team, Allow: lines(allowed), Limits: parseLimits(limits) }, "PUT").then(again),
   });
+  const transfer = (team: TeamView) => askForm({
+    title: `Transfer an application to ${team.Name}`, verb: "Transfer", fields: { name: { label: "Application", isRequired: true } },
+    text: "The team gets its services, releases, secrets, volumes, images and backups.",
+    command: ({ name }) => `gantry team transfer ${quoted(name || "APPLICATION")} ${quoted(team.Name)}`,
+    run: ({ name }) => act("here", `/gantry/applications/${encodeURIComponent(name)}/transfer?team=${encodeURIComponent(team.Name)}`),
+  });
   // Someone who works alone has only the default team.
   const rows = all && (all.length > 1 ? all : []).map((team) => ({
     key: team.Name,
     cells: [team.Name, grants(team.Allow), limitsOf(team).join(", "), (
       <div class="actions">
         {small("Edit", () => edit(team))}
+        {small("Add application", () => transfer(team))}
         {team.Name !== "default" && <Remove isSmall way="here" path={path("team", team.Name)} name={team.Name} command={`team rm ${quoted(team.Name)}`} then={again} />}
       </div>
     )],
