@@ -4,6 +4,7 @@
 mod builds;
 mod clients;
 mod dashboard;
+mod endpoints;
 mod escapes;
 mod http_ingress;
 mod permission_matrix;
@@ -32,6 +33,7 @@ pub fn register(suite: &mut Suite) {
         Fixture::new,
         &[
             permission_matrix::CASES,
+            endpoints::CASES,
             escapes::CASES,
             teams::CASES,
             users::CASES,

@@ -22,6 +22,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("no container joins an application's network that is not attachable", not_attachable),
     full("a grant on one application covers its bindings, alerts and charts", one_application),
     full("an application is transferred with all that it owns, also on a node that is down", transfer),
+    full("random work of one team changes nothing for the others but which names are free", noninterference),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -388,4 +389,69 @@ fn transfer(site: &Fixture) {
     new.ok("compose -p app exec -T web ls /data/marker /cache/marker");
     new.ok("down -v -p app");
     assert!(!site.docker(3).ok("volume ls -q").lines().any(|name| name == "app_data"));
+}
+
+/// What a team does with the name `NAME`, which others will use too.
+const CLAIMS: [&str; 14] = [
+    "secret create NAME /etc/passwd",
+    "network create -d overlay --attachable NAME",
+    "run --rm -v NAME:/www IMAGE busybox cp /etc/hostname /www/data",
+    "service create -d --no-resolve-image --name NAME IMAGE",
+    "service create -d --no-resolve-image --name NAME-path -l gantry.http.host=NAME.test/data IMAGE",
+    "service create -d --no-resolve-image --name NAME-spread --mode global -l gantry.anti-affinity=NAME IMAGE",
+    "service create -d --no-resolve-image --name NAME-peer --network name=NAME,alias=NAME IMAGE",
+    "service update -d --force --env-add A=1 NAME",
+    "service rm NAME",
+    "secret rm NAME",
+    "volume rm --force NAME",
+    "system prune --all --force --volumes",
+    "network rm NAME",
+    "down -v -p NAME",
+];
+
+fn noninterference(site: &Fixture) {
+    let (evil, victims) = (member(site, "evil"), [member(site, "shop"), site.cli(1)]);
+    let (mut random, mut served) =
+        (std::env::var("GANTRY_SEED").map_or(1, |seed| seed.parse().expect("a seed")), 0);
+    for round in 0..12 {
+        let (name, victim) = (format!("name{round}"), &victims[round % 2]);
+        let mut interfere = |count: usize| {
+            for _ in 0..count {
+                random = u64::wrapping_mul(random, 6_364_136_223_846_793_005)
+                    .wrapping_add(1_442_695_040_888_963_407);
+                let line = CLAIMS[usize::try_from(random >> 33).expect("31 bits") % CLAIMS.len()];
+                evil.try_run(line.replace("NAME", &name).replace("IMAGE", IMAGE).split(' '));
+            }
+        };
+        interfere(2);
+        let service = format!(
+            "{SERVICE} --name {name} --network {name} --secret {name} --mount src={name},dst=/data --constraint \
+             node.hostname=={} -l gantry.http.host={name}.test --entrypoint sh {IMAGE} -c",
+            site.hostname(1)
+        );
+        let script =
+            format!("ls /data | cat - /run/secrets/{name} > /tmp/data; exec busybox httpd -f -h /tmp");
+        let steps = [
+            victim.with_input(&format!("secret create {name} -"), b"marker"),
+            victim.try_run(["network", "create", "-d", "overlay", &name]),
+            victim.try_run(["volume", "create", &name]),
+            victim.try_run(service.split(' ').chain([&*script])),
+        ];
+        if let Some(first) = steps.iter().find(|it| it.code != 0) {
+            let is_taken = ["already exists", "is in use", "Choose another name", "choose another name"];
+            assert!(is_taken.iter().any(|it| first.err.contains(it)), "{first:?}");
+            assert_ne!(steps[3].code, 0, "the service has got an object of the other team: {first:?}");
+            continue;
+        }
+        let get = || {
+            acceptance::request::get_at(&format!("{}:80", site.address(2)), &format!("{name}.test"), "/data")
+        };
+        assert_eq!(wait::until("the service answers", WAIT_TIMEOUT, get), "marker");
+        let tasks = victim.ok(&format!("service ps -q {name}"));
+        interfere(10);
+        site.settle();
+        assert_eq!((get().as_deref(), victim.ok(&format!("service ps -q {name}"))), (Ok("marker"), tasks));
+        served += 1;
+    }
+    assert!((3..12).contains(&served), "{served} of the names were free");
 }

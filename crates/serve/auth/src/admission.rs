@@ -15,8 +15,11 @@ pub mod container;
 pub mod host;
 pub mod http_ingress;
 pub mod image;
+mod local;
 pub mod network;
 pub mod service;
+#[cfg(test)]
+mod tests;
 pub mod volume;
 
 use crate::Authorizer;
@@ -27,6 +30,7 @@ use gantry_model::secret::DataSpec;
 use gantry_model::team::{TEAM_LABEL, team_of};
 use gantry_rbac::{Kind, Labels, Limit, Operation, Verb};
 use http::StatusCode;
+use local::LocalNode;
 use parking_lot::Mutex;
 
 /// The refusals of one request, so that a user learns of all missing permissions at once.
@@ -69,7 +73,7 @@ impl Refusals {
 /// Checks what one container, service, volume, network or build uses.
 #[derive(Clone, Copy)]
 pub struct Admission<'a> {
-    authorizer: &'a Authorizer,
+    node: &'a dyn LocalNode,
     principal: &'a Principal,
     /// The labels of the object, with its team.
     labels: &'a Labels,
@@ -81,7 +85,11 @@ pub struct Admission<'a> {
 impl<'a> Admission<'a> {
     /// Begins to check an object with these labels, which [`Principal::own`] has completed.
     pub fn new(authorizer: &'a Authorizer, principal: &'a Principal, labels: &'a Labels) -> Self {
-        Self { authorizer, principal, labels, refusals: None, is_existing: false }
+        Self::on(authorizer, principal, labels)
+    }
+
+    fn on(node: &'a dyn LocalNode, principal: &'a Principal, labels: &'a Labels) -> Self {
+        Self { node, principal, labels, refusals: None, is_existing: false }
     }
 
     /// Makes the checks go on after a refusal, which [`Refusals::finish`] then reports.

@@ -52,18 +52,26 @@ impl Principal {
             Err(_) if identity == Identity::Root => Arc::default(),
             policy => policy?,
         };
-        let mut permissions =
-            policy.permissions(&identity, authorizer.node.cluster.now()).inspect_err(|stranger| {
-                if let AuthnError::NoUser(user) | AuthnError::Disabled(user) = stranger {
-                    audit_event.is_of(user, by);
-                }
-            })?;
+        let cluster = &authorizer.node.cluster;
+        let mut permissions = policy.permissions(&identity, cluster.now()).inspect_err(|stranger| {
+            if let AuthnError::NoUser(user) | AuthnError::Disabled(user) = stranger {
+                audit_event.is_of(user, by);
+            }
+        })?;
         let applications = permissions.applications();
-        if let Some(state) =
-            (!applications.is_empty()).then(|| authorizer.node.cluster.known_state()).flatten()
-        {
+        if let Some(state) = (!applications.is_empty()).then(|| cluster.known_state()).flatten() {
             permissions.bindings = crate::resource::bindings(&state, applications).into();
         }
+        Ok(Self::with_permissions(identity, by, policy, permissions, audit_event))
+    }
+
+    pub(crate) fn with_permissions(
+        identity: Identity,
+        by: &str,
+        policy: Arc<Policy>,
+        permissions: Permissions,
+        audit_event: AuditEvent,
+    ) -> Self {
         let has_all =
             |kind: &Kind| kind.verbs().iter().all(|verb| permissions.allow(&Operation::on_all(*verb, *kind)));
         let is_unlimited = permissions.are_roots() || Kind::ALL.iter().rev().all(has_all);
@@ -77,7 +85,7 @@ impl Principal {
             is_unlimited,
         };
         principal.audit_event.is_of(&principal.name(), by);
-        Ok(principal)
+        principal
     }
 
     /// Returns a copy of this principal with its permissions re-evaluated against the latest policy. Used

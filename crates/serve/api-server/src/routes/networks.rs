@@ -272,8 +272,12 @@ async fn connect(
         true => network,
         false => {
             let labels = daemon.engine.containers.get(&container)?.spec.program.labels;
-            admission::network::join(Admission::new(&daemon.authorizer, &principal, &labels), &network)
-                .await?
+            admission::network::join(
+                &daemon.authorizer,
+                Admission::new(&daemon.authorizer, &principal, &labels),
+                &network,
+            )
+            .await?
         }
     };
     let mut settings = body.endpoint_config.unwrap_or_default();

@@ -189,7 +189,7 @@ impl AdmittedBuild {
         let host = Admission::new(&self.authorizer, principal, &self.labels);
         host.confinement(spec)?;
         match &mut spec.network {
-            NetworkMode::Named(name) => *name = network::join(host, name).await?,
+            NetworkMode::Named(name) => *name = network::join(&self.authorizer, host, name).await?,
             NetworkMode::Container(other) => {
                 let view = container::enter(&self.authorizer, principal, other)?;
                 host.check_team(&Resource::container(&view).operation(Verb::Use))?;

@@ -46,14 +46,19 @@ async fn admit(
     let (labels, refusals) = (request.spec.program.labels.clone(), Refusals::default());
     check_labels(principal, &labels)?;
     let checked =
-        contents(Admission::new(authorizer, principal, &labels).collecting(&refusals), request).await;
+        contents(authorizer, Admission::new(authorizer, principal, &labels).collecting(&refusals), request)
+            .await;
     refusals.finish(checked)
 }
 
-async fn contents(host: Admission<'_>, request: &mut CreateRequest) -> Result<(), ApiError> {
+async fn contents(
+    authorizer: &Authorizer,
+    host: Admission<'_>,
+    request: &mut CreateRequest,
+) -> Result<(), ApiError> {
     let spec = &mut request.spec;
     host.check_another(Limit::Objects, "standalone containers on this node", || {
-        let all = host.authorizer.node.engine.containers.each().map(|it| it.spec.program.labels.clone());
+        let all = authorizer.node.engine.containers.each().map(|it| it.spec.program.labels.clone());
         all.filter(|labels| !labels.contains_key(gantry_executor::LABEL_TASK_ID))
     })?;
     host.confinement(spec)?;
@@ -66,20 +71,21 @@ async fn contents(host: Admission<'_>, request: &mut CreateRequest) -> Result<()
                 volume::driver(host, driver, options)?;
                 volume::check_no_reservation(host.principal, labels, options)?;
                 volume::mount(host, name, labels)?;
-                volume::check_limit(host, name)?;
+                volume::check_limit(authorizer, host, name)?;
             }
-            MountSource::Image { name, .. } => *name = image::run(host, name)?,
+            MountSource::Image { name, .. } => *name = image::run(authorizer, host, name)?,
             MountSource::Bind { .. } | MountSource::Tmpfs { .. } => {}
         }
     }
-    neighbours(host, spec)?;
+    neighbours(authorizer, host, spec)?;
     if let NetworkMode::Named(name) = &mut spec.network {
-        *name = network::join(host, name).await?;
+        *name = network::join(authorizer, host, name).await?;
     }
     for (name, endpoint) in std::mem::take(&mut request.networks) {
-        request.networks.insert(network::join(host, &name).await?, endpoint);
+        request.networks.insert(network::join(authorizer, host, &name).await?, endpoint);
     }
-    request.image_id = Some(image::run(host, request.image_id.as_ref().unwrap_or(&request.spec.image))?);
+    request.image_id =
+        Some(image::run(authorizer, host, request.image_id.as_ref().unwrap_or(&request.spec.image))?);
     Ok(())
 }
 
@@ -99,8 +105,8 @@ pub fn check_labels(principal: &Principal, labels: &Labels) -> Result<(), ApiErr
 
 /// Requires access to every container that the new container references through links, shared namespaces or
 /// shared volumes.
-fn neighbours(host: Admission<'_>, spec: &mut Spec) -> Result<(), ApiError> {
-    let Admission { authorizer, principal, .. } = host;
+fn neighbours(authorizer: &Authorizer, host: Admission<'_>, spec: &mut Spec) -> Result<(), ApiError> {
+    let principal = host.principal;
     // Avoid a 404, which would make clients pull the image.
     let invalid = |error: ApiError| {
         if error.status == http::StatusCode::NOT_FOUND { ApiError::bad_request(error.message) } else { error }

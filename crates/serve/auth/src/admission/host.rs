@@ -42,7 +42,7 @@ impl Admission<'_> {
     /// Returns 403 for the first privileged option, capability, device or host namespace that the principal
     /// may not use.
     pub fn confinement(&self, spec: &Spec) -> Result<(), ApiError> {
-        let config = self.authorizer.node.engine.config();
+        let defaults = self.node.defaults();
         // These patterns are exhaustive, so that a new field does not compile until it is classified.
         let Spec {
             security,
@@ -130,10 +130,7 @@ impl Admission<'_> {
             memory_swappiness: _,
             pids_limit: _,
         } = resources;
-        // With cgroup v1, a container only ever sees its own cgroups.
-        let sees_all_cgroups = self.authorizer.node.cgroup_version == 2
-            && *cgroup_namespace == Some(CgroupNamespace::Host)
-            && config.default_cgroup_namespace != *cgroup_namespace;
+        let sees_all_cgroups = defaults.hides_cgroups && *cgroup_namespace == Some(CgroupNamespace::Host);
         let loosened = [
             ("mode", *privileged),
             ("pid", *pid == PidMode::Host),
@@ -143,10 +140,7 @@ impl Admission<'_> {
             ("seccomp", !matches!(seccomp, None | Some(Seccomp::Default))),
             ("apparmor", apparmor.as_deref().is_some_and(|profile| profile != "docker-default")),
             ("selinux", *label != LabelOptions::default()),
-            (
-                "new-privileges",
-                *no_new_privileges == Some(false) && config.default_security.no_new_privileges == Some(true),
-            ),
+            ("new-privileges", *no_new_privileges == Some(false) && defaults.no_new_privileges),
             (
                 "system-paths",
                 !gantry_engine::has_default_paths(masked_paths.as_deref(), readonly_paths.as_deref()),
@@ -154,10 +148,7 @@ impl Admission<'_> {
             ("cgroups", *writable_cgroups == Some(true) || !cgroup_parent.is_empty() || sees_all_cgroups),
             ("device-rules", !device_cgroup_rules.is_empty()),
             // Annotations can reconfigure a runtime, and the default runtime may be a sandbox.
-            (
-                "runtime",
-                !annotations.is_empty() || !["", &config.default_runtime].contains(&runtime.as_str()),
-            ),
+            ("runtime", !annotations.is_empty() || !["", defaults.runtime].contains(&runtime.as_str())),
             ("priority", *oom_score_adj < 0 || has_priority(resources)),
             (
                 "shared-mounts",
@@ -215,7 +206,7 @@ impl Admission<'_> {
     pub fn mount(&self, mount: &ContainerMount) -> Result<(), ApiError> {
         let MountSource::Bind { path, .. } = &mount.source else { return Ok(()) };
         self.path(path, mount.rw)?;
-        match self.authorizer.sockets.at(path) {
+        match self.node.sockets().at(path) {
             Some((name, SocketPathKind::Dir)) if mount.rw => Err(ApiError::forbidden(format!(
                 "the directory of socket {name} must be mounted read-only. A writable mount would let the \
                  container replace the socket"
@@ -232,7 +223,7 @@ impl Admission<'_> {
     /// that path.
     pub fn path(&self, path: &str, is_writable: bool) -> Result<(), ApiError> {
         let socket =
-            self.authorizer.sockets.at(path).and_then(|(name, _)| self.principal.policy.get::<Socket>(name));
+            self.node.sockets().at(path).and_then(|(name, _)| self.principal.policy.get::<Socket>(name));
         if let Some(socket) = socket {
             // The principal's own sockets grant no additional permissions.
             let is_own = self.principal.identity == Identity::Socket(socket.name.clone())
@@ -258,7 +249,7 @@ impl Admission<'_> {
                 Identity::Socket(name) => format!(
                     ". To let a container access the API, mount {}, which is the socket that this client \
                      is connected to",
-                    self.authorizer.sockets.path(name).display()
+                    self.node.sockets().path(name).display()
                 ),
                 _ => {
                     ". To let a container access the API, create a scoped socket with `gantry socket create`"

@@ -1,7 +1,7 @@
 //! Image admission. All teams on a node share one image namespace, so a team must not be able to take over
 //! another team's tag.
 
-use super::Admission;
+use super::{Admission, LocalNode};
 use crate::Authorizer;
 use crate::Principal;
 use gantry_http_server::ApiError;
@@ -77,21 +77,23 @@ pub fn familiar(reference: &str) -> String {
 }
 
 /// Admits an image for a container, and returns its reference as [`require`] does.
-pub(super) fn run(host: Admission<'_>, reference: &str) -> Result<String, ApiError> {
-    let name = require(host.authorizer, host.principal, Verb::Use, reference)?;
+pub(super) fn run(authorizer: &Authorizer, host: Admission<'_>, reference: &str) -> Result<String, ApiError> {
+    let name = require(authorizer, host.principal, Verb::Use, reference)?;
     check_team(host, &name).map(|()| name)
 }
 
 /// Checks that the team may use an image, if this node has it.
 pub(super) fn check_team(host: Admission<'_>, reference: &str) -> Result<(), ApiError> {
-    let (name, labels) =
-        (familiar(reference), labels(host.authorizer, host.principal, reference).unwrap_or_default());
+    let (name, labels) = (
+        familiar(reference),
+        host.node.image(reference).map(|it| host.principal.image_labels(&it)).unwrap_or_default(),
+    );
     host.defer(host.check_team(&Operation::new(Verb::Use, Kind::Image, &name, &labels)))
 }
 
 /// Like [`require`], but for a service, whose nodes decide on private images by the service's credentials.
 pub(super) fn require_grant(
-    authorizer: &Authorizer,
+    node: &dyn LocalNode,
     principal: &Principal,
     verb: Verb,
     reference: &str,
@@ -100,7 +102,7 @@ pub(super) fn require_grant(
         return Ok(reference.to_owned());
     }
     let name = familiar(reference);
-    let Ok(image) = authorizer.node.images.get(reference) else {
+    let Some(image) = node.image(reference) else {
         // The handler reports the missing image.
         principal.require_some(verb, Kind::Image)?;
         return if verb == Verb::Use {

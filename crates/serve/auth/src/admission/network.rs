@@ -73,10 +73,10 @@ pub fn create(
 /// # Errors
 ///
 /// Fails if the network cannot be resolved or the principal may not use it.
-pub async fn join(host: Admission<'_>, reference: &str) -> Result<String, ApiError> {
+pub async fn join(authorizer: &Authorizer, host: Admission<'_>, reference: &str) -> Result<String, ApiError> {
     let name = if reference == "default" { "bridge" } else { reference };
     let team = [(TEAM_LABEL.to_owned(), host.team().to_owned())].into();
-    let network = match crate::lookup::network(host.authorizer, name, None).await {
+    let network = match crate::lookup::network(authorizer, name, None).await {
         // A worker learns about a cluster network only when a container joins it, and checks its team then.
         Err(error)
             if error.status == StatusCode::NOT_FOUND

@@ -1,7 +1,7 @@
 //! Admission control for services and jobs. All permissions are checked when the spec is submitted, because
 //! the tasks start later on other nodes, where the client's identity is not available.
 
-use super::{Admission, Refusals, application, container, http_ingress, image, volume};
+use super::{Admission, LocalNode, Refusals, application, container, http_ingress, image, volume};
 use crate::Authorizer;
 use crate::Principal;
 use crate::resource::{Resource, kind_of_service};
@@ -54,10 +54,21 @@ pub fn write_in(
     spec: &mut ServiceSpec,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
+    admit(authorizer, principal, state, spec, old)
+}
+
+/// Decides every write of a service, whichever client or controller it comes from.
+pub(super) fn admit(
+    node: &dyn LocalNode,
+    principal: &Principal,
+    state: &State,
+    spec: &mut ServiceSpec,
+    old: Option<&Service>,
+) -> Result<(), ApiError> {
     if own(principal, spec, old)? == Verb::Operate || principal.is_alone() {
         return Ok(());
     }
-    contents(authorizer, principal, state, spec, old)
+    contents(node, principal, state, spec, old)
 }
 
 /// Requires permission to create, update or operate the service itself, and returns which one that is.
@@ -95,7 +106,7 @@ fn own(principal: &Principal, spec: &mut ServiceSpec, old: Option<&Service>) -> 
 
 /// Requires permission for everything that the spec references.
 fn contents(
-    authorizer: &Authorizer,
+    node: &dyn LocalNode,
     principal: &Principal,
     state: &State,
     spec: &mut ServiceSpec,
@@ -118,7 +129,7 @@ fn contents(
         return Err(principal.name_in_use("service", &spec.name, &other.spec.labels));
     }
     let (labels, refusals) = (spec.labels.clone(), Refusals::default());
-    let host = Admission::new(authorizer, principal, &labels).collecting(&refusals);
+    let host = Admission::on(node, principal, &labels).collecting(&refusals);
     let checked = http_ingress::admit(host, state, spec, old)
         .and_then(|()| admit_directives(host, state, spec, old))
         .and_then(|()| admit_backups(host, state, spec, old))
@@ -257,7 +268,7 @@ pub fn template(
 }
 
 fn admit_template(host: Admission<'_>, state: &State, spec: &mut ServiceSpec) -> Result<(), ApiError> {
-    let Admission { authorizer, principal, .. } = host;
+    let Admission { node, principal, .. } = host;
     host.defer(super::confinement::check_service(principal, spec))?;
     parts_of_host(host, spec)?;
     let settings = settings(spec)?;
@@ -269,13 +280,13 @@ fn admit_template(host: Admission<'_>, state: &State, spec: &mut ServiceSpec) ->
     container::check_labels(principal, &container.labels)?;
     let use_image = |name: &str| {
         host.defer(
-            image::require_grant(authorizer, principal, Verb::Use, name)
+            image::require_grant(node, principal, Verb::Use, name)
                 .and_then(|_| image::check_team(host, name)),
         )
     };
     // The name is only shown if the spec has an ID.
     let own = if container.image_id.is_empty() { &container.image } else { &container.image_id };
-    host.defer(image::require_grant(authorizer, principal, Verb::Use, &container.image).map(drop))?;
+    host.defer(image::require_grant(node, principal, Verb::Use, &container.image).map(drop))?;
     host.defer(super::confinement::check_registry(principal, &container.image))?;
     container
         .init_images()

@@ -34,7 +34,7 @@ pub fn create(
     check_no_reservation(principal, &request.labels, &request.options)?;
     let host = Admission::new(authorizer, principal, &request.labels);
     driver(host, &request.driver, &request.options)?;
-    check_limit(host, name)?;
+    check_limit(authorizer, host, name)?;
     let Ok(known) = authorizer.node.engine.volumes.get(name) else { return Ok(()) };
     if team_of(&known.labels) != team_of(&request.labels) {
         return Err(principal.name_in_use("volume", name, &known.labels));
@@ -43,8 +43,8 @@ pub fn create(
 }
 
 /// Checks that the team may have the local volume `name`, if that is new.
-pub(super) fn check_limit(host: Admission<'_>, name: &str) -> Result<(), ApiError> {
-    let volumes = &host.authorizer.node.engine.volumes;
+pub(super) fn check_limit(authorizer: &Authorizer, host: Admission<'_>, name: &str) -> Result<(), ApiError> {
+    let volumes = &authorizer.node.engine.volumes;
     if volumes.get(name).is_ok() {
         return Ok(());
     }
@@ -119,9 +119,9 @@ pub(super) fn mount_from_cluster(host: Admission<'_>, state: &State, mount: &Mou
 /// Admits a volume mount. `labels` are applied if the volume has to be created.
 pub(super) fn mount(host: Admission<'_>, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
     check_labels(host.principal, labels)?;
-    if let Ok(known) = host.authorizer.node.engine.volumes.get(name) {
-        host.require(&Operation::new(Verb::Use, Kind::Volume, name, &known.labels))?;
-        if team_of(&known.labels) != host.team() {
+    if let Some(known) = host.node.volume_labels(name) {
+        host.require(&Operation::new(Verb::Use, Kind::Volume, name, &known))?;
+        if team_of(&known) != host.team() {
             return Ok(());
         }
     }
