@@ -44,7 +44,9 @@ fn planted(site: &Fixture) {
     evil.ok("network create local");
     evil.ok(&format!("create --name own -v data:/data {IMAGE}"));
     evil.ok("commit own base:1");
-    evil.ok(&format!("{SERVICE} --name trap --replicas 0 -l gantry.http.host=pay.test/login {IMAGE}"));
+    evil.ok(&format!(
+        "{SERVICE} --name trap --replicas 0 -p 8080:80 -l gantry.http.host=pay.test/login {IMAGE}"
+    ));
     evil.ok(&format!("{SERVICE} --name spread --mode global -l gantry.anti-affinity=ledger {IMAGE}"));
     evil.ok(&up(site, "{name: shop, services: {web: {image: 'IMAGE', scale: 0}}}"));
 
@@ -65,6 +67,10 @@ fn planted(site: &Fixture) {
         (format!("create -v data:/data {IMAGE}"), "volume data belongs to team evil"),
         (format!("create --network local {IMAGE}"), "network local belongs to team evil"),
         (format!("create --volumes-from own {IMAGE}"), "container own belongs to another team"),
+        ("secret create key /etc/passwd".to_owned(), "secret key belongs to team evil"),
+        ("network create back".to_owned(), "network back belongs to team evil"),
+        (format!("create --name own {IMAGE}"), "container own belongs to team evil"),
+        (format!("{SERVICE} -p 8080:80 {IMAGE}"), "port '8080' is already in use by team evil"),
         ("volume create data".to_owned(), "volume data belongs to team evil"),
         (
             up(site, "{name: shop, services: {web: {image: 'IMAGE'}}}"),
@@ -78,6 +84,15 @@ fn planted(site: &Fixture) {
         "shop_web\nspread\ntrap",
         "a refused write has an effect"
     );
+    let other = member(site, "other");
+    for line in [
+        format!("{SERVICE} -p 8080:80 {IMAGE}"),
+        format!("create --name own {IMAGE}"),
+        "network create local".to_owned(),
+    ] {
+        let error = other.fails(&line).err;
+        assert!(error.contains("in use") && !error.contains("evil") && !error.contains("trap"), "{error}");
+    }
     root.ok("create -l gantry.team=evil -v data:/data --network local base:1");
 
     running(site, 1, "spread", 3);

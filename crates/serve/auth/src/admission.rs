@@ -194,6 +194,44 @@ pub fn resource(
     }
 }
 
+/// Checks that no object of another team has the name of a new container, network, secret or config with these labels.
+/// The write would fail anyway, but with an error that names the other object's ID and not its team.
+///
+/// # Errors
+///
+/// Returns 409 if one has.
+pub fn check_name_is_free(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    kind: Kind,
+    name: &str,
+    labels: &Labels,
+) -> Result<(), ApiError> {
+    if !principal.policy.has_teams() {
+        return Ok(());
+    }
+    let (node, state) = (&authorizer.node, authorizer.node.cluster.known_state().unwrap_or_default());
+    let of_data = |spec: &DataSpec| spec.name.eq_ignore_ascii_case(name).then(|| spec.labels.clone());
+    let holder = match kind {
+        Kind::Container => node
+            .engine
+            .containers
+            .get(name)
+            .ok()
+            .filter(|it| it.name == name)
+            .map(|it| it.spec.program.labels.clone()),
+        Kind::Network if !network::is_predefined(name) => {
+            let local = node.networks.inspect(name).ok().map(|it| it.spec).filter(|it| it.name == name);
+            local.or_else(|| Some(state.network_named(name)?.network.spec.clone())).map(|it| it.labels)
+        }
+        Kind::Secret => state.secrets().iter().find_map(|it| of_data(&it.spec)),
+        Kind::Config => state.configs().iter().find_map(|it| of_data(&it.spec)),
+        _ => None,
+    };
+    let other = holder.filter(|other| team_of(other) != team_of(labels));
+    other.map_or(Ok(()), |other| Err(principal.name_in_use(kind.as_str(), name, &other)))
+}
+
 /// Admits a new secret or config, or a change to its labels.
 ///
 /// # Errors

@@ -430,11 +430,7 @@ impl State {
     /// Returns a service other than `own` whose published port conflicts with `port`. An ingress port belongs
     /// to a single service. Several services can publish the same host-mode port, because the scheduler
     /// places their tasks on different nodes.
-    pub(crate) fn holder_of(
-        &self,
-        port: &PortConfig,
-        own: Option<&ServiceId>,
-    ) -> Option<(ServiceId, PublishMode)> {
+    pub fn holder_of(&self, port: &PortConfig, own: Option<&ServiceId>) -> Option<(ServiceId, PublishMode)> {
         let services = self.indexes.ports.get(&(port.protocol, port.published_port))?;
         let both_on_nodes = |mode| mode == PublishMode::Host && port.publish_mode == PublishMode::Host;
         let meets = |id: &ServiceId| {

@@ -46,6 +46,7 @@ async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
 
 async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataSpec>) -> Reply {
     admission::data(&principal, Kind::Config, &mut spec, None)?;
+    admission::check_name_is_free(&daemon.authorizer, &principal, Kind::Config, &spec.name, &spec.labels)?;
     let id = daemon.cluster.create_config(spec).await?;
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
 }

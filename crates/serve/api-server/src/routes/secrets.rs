@@ -61,6 +61,7 @@ async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
 
 async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataSpec>) -> Reply {
     admission::data(&principal, Kind::Secret, &mut spec, None)?;
+    admission::check_name_is_free(&daemon.authorizer, &principal, Kind::Secret, &spec.name, &spec.labels)?;
     check_certificate(&spec)?;
     let id = daemon.cluster.create_secret(spec).await?;
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))

@@ -44,6 +44,7 @@ async fn admit(
         return Ok(());
     }
     let (labels, refusals) = (request.spec.program.labels.clone(), Refusals::default());
+    super::check_name_is_free(authorizer, principal, Kind::Container, name, &labels)?;
     check_labels(principal, &labels)?;
     let checked =
         contents(authorizer, Admission::new(authorizer, principal, &labels).collecting(&refusals), request)

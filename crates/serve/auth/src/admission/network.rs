@@ -42,6 +42,7 @@ pub fn create(
     spec: &mut NetworkSpec,
 ) -> Result<(), ApiError> {
     principal.own(Kind::Network, &spec.name, &mut spec.labels, None)?;
+    super::check_name_is_free(authorizer, principal, Kind::Network, &spec.name, &spec.labels)?;
     let host = Admission::new(authorizer, principal, &spec.labels);
     super::confinement::check_name(principal, Kind::Network, &spec.name)?;
     // The managers count the networks of the cluster.

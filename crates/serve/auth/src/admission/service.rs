@@ -128,6 +128,7 @@ fn contents(
     {
         return Err(principal.name_in_use("service", &spec.name, &other.spec.labels));
     }
+    check_ports(principal, state, spec)?;
     let (labels, refusals) = (spec.labels.clone(), Refusals::default());
     let host = Admission::on(node, principal, &labels).collecting(&refusals);
     let checked = http_ingress::admit(host, state, spec, old)
@@ -135,6 +136,22 @@ fn contents(
         .and_then(|()| admit_backups(host, state, spec, old))
         .and_then(|()| admit_template(host, state, spec));
     refusals.finish(checked)
+}
+
+/// Checks that no other team publishes one of the ports. Validation would name the service that does.
+fn check_ports(principal: &Principal, state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
+    let own = state.service_named(&spec.name).map(|it| &it.id);
+    for port in spec.ports().iter().filter(|port| port.published_port != 0) {
+        let holder = state.holder_of(port, own).and_then(|(id, _)| state.service(&id));
+        if let Some(other) = holder.filter(|it| team_of(&it.spec.labels) != team_of(&spec.labels)) {
+            let team = principal.describe_team(&other.spec.labels);
+            return Err(ApiError::conflict(format!(
+                "port '{}' is already in use by {team}. Choose another one",
+                port.published_port
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the service may use its backup repository, which is found by name and outlives its service.
