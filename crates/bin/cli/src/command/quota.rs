@@ -17,18 +17,18 @@ use serde::Serialize;
 /// Subcommands of `gantry quota`.
 #[derive(Debug, Subcommand)]
 pub enum Quota {
-    /// Create a quota for services and jobs labeled gantry.team=OWNER
+    /// Create a quota for a team's services and jobs
     Create(Arguments),
-    /// Display detailed quota information for one or more owners
+    /// Display detailed quota information for one or more teams
     Inspect(KindArgs),
-    /// List owners with their usage and limits
+    /// List teams with their usage and limits
     #[command(visible_alias = "list")]
     Ls(Listing),
     /// Remove one or more quotas without removing their services
     #[command(visible_alias = "remove")]
     Rm {
-        /// Owner names
-        #[arg(value_name = "OWNER", required = true)]
+        /// Team names
+        #[arg(value_name = "TEAM", required = true)]
         owners: Vec<String>,
     },
     /// Update a quota without stopping running tasks (an empty value resets a setting)
@@ -39,18 +39,19 @@ pub enum Quota {
 /// field name.
 #[derive(Debug, Args, Serialize)]
 pub struct Arguments {
-    /// Owner name
+    /// Team name
     #[serde(skip)]
+    #[arg(value_name = "TEAM")]
     owner: String,
-    /// Maximum total CPUs for the owner's tasks. With this quota, each of the owner's services must set
+    /// Maximum total CPUs for the team's tasks. With this quota, each of the team's services must set
     /// --limit-cpu
     #[arg(long, value_name = "NUMBER", visible_alias = "cpus")]
     cpu: Option<String>,
-    /// Maximum total memory for the owner's tasks. With this quota, each of the owner's services must set
+    /// Maximum total memory for the team's tasks. With this quota, each of the team's services must set
     /// --limit-memory
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
-    /// Maximum total storage for the owner's tasks. With this quota, each volume must set the "size" option
+    /// Maximum total storage for the team's tasks. With this quota, each volume must set the "size" option
     #[arg(long, value_name = "SIZE")]
     storage: Option<String>,
     /// Maximum number of services and jobs
@@ -59,7 +60,7 @@ pub struct Arguments {
     /// Maximum number of new hostnames for which ACME certificates are ordered within seven days
     #[arg(long, value_name = "COUNT")]
     certificates: Option<String>,
-    /// Relative weight that determines the owner's share of resources when the cluster is full, from 1 to
+    /// Relative weight that determines the team's share of resources when the cluster is full, from 1 to
     /// 1000 (default 1)
     #[arg(long, value_name = "NUMBER")]
     weight: Option<String>,
@@ -112,7 +113,7 @@ fn metrics(QuotaStatus { used, limits, .. }: &QuotaStatus) -> [Metric; 4] {
     ]
 }
 
-/// Returns the warnings for a quota. There is one warning for each quota limit that the owner exceeds. There
+/// Returns the warnings for a quota. There is one warning for each quota limit that the team exceeds. There
 /// is also one warning for each service that lacks a resource limit, because the quota cannot be enforced for
 /// such a service.
 fn warnings(status: &QuotaStatus) -> impl Iterator<Item = String> {
@@ -133,7 +134,7 @@ fn warnings(status: &QuotaStatus) -> impl Iterator<Item = String> {
 
 fn list(statuses: Vec<QuotaStatus>) -> List {
     let columns = [
-        ("OWNER", "Name"),
+        ("TEAM", "Name"),
         ("CPU", "CPU"),
         ("MEMORY", "Memory"),
         ("STORAGE", "Storage"),

@@ -48,13 +48,19 @@ impl Default for Quota {
 
 impl gantry_resources::Resource for Quota {
     const KIND: &'static str = "quota";
-    const DESCRIPTION: &'static str = "Per-owner limits on CPUs, memory, storage and services";
+    const DESCRIPTION: &'static str = "Each team's limits on CPUs, memory, storage and services";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
     type Spec = QuotaSpec;
     type Status = ();
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
         team::check_name(&metadata.name).map_err(|reason| FieldError::new("name", reason))?;
+        if metadata.name == team::DEFAULT_TEAM {
+            return Err(FieldError::new(
+                "name",
+                "the default team cannot have a quota. Create a team, and transfer applications to it",
+            ));
+        }
         let mut quota = Self::default();
         from_value::<Settings>(spec)?.iter().try_for_each(|(key, text)| quota.set(key, text))?;
         Ok(quota)
