@@ -123,6 +123,13 @@ impl Authorizer {
         }
     }
 
+    /// Returns whether a policy may be older than the first user, and so must not turn access control off.
+    fn is_stale(&self, policy: &Policy) -> bool {
+        !policy.has_users()
+            && self.is_marked.load(Ordering::Relaxed)
+            && !self.node.cluster.is_policy_confirmed()
+    }
+
     fn mark(&self, has_users: bool) -> std::io::Result<()> {
         if self.is_marked.load(Ordering::Relaxed) != has_users {
             match has_users {
@@ -152,12 +159,12 @@ fn ignore_missing(error: std::io::Error) -> std::io::Result<()> {
 ///
 /// Returns 503 if the node has had users but has no policy because it is locked or not in a cluster.
 pub fn policy(authorizer: &Authorizer) -> Result<Arc<Policy>, ApiError> {
-    match authorizer.node.cluster.policy() {
+    match authorizer.node.cluster.policy().filter(|policy| !authorizer.is_stale(policy)) {
         Some(policy) => Ok(policy),
         None if !authorizer.is_marked.load(Ordering::Relaxed) => Ok(Arc::default()),
         None => Err(ApiError::unavailable(format!(
-            "node {} had access control enabled, but cannot load the access policy now. The node is either \
-             locked or not in a cluster. Without the policy, the node only accepts requests from root on \
+            "node {} had access control enabled, but cannot load the access policy now. The node is \
+             locked, not in a cluster, or has not reached a manager yet. Without the policy, the node only accepts requests from root on \
              the local socket. To disable access control, remove {} and restart the daemon",
             authorizer.node.name,
             authorizer.mark.display()
@@ -196,7 +203,8 @@ pub fn has_users(authorizer: &Authorizer) -> bool {
 pub async fn follow(authorizer: Arc<Authorizer>, server: Server, stop: CancellationToken) {
     let mut policy = authorizer.node.cluster.policy();
     loop {
-        if let Some(Err(error)) = policy.as_ref().map(|policy| authorizer.mark(policy.has_users())) {
+        let trusted = policy.as_ref().filter(|policy| !authorizer.is_stale(policy));
+        if let Some(Err(error)) = trusted.map(|policy| authorizer.mark(policy.has_users())) {
             tracing::warn!(%error, "failed to update the has-users marker file");
         }
         authorizer.sockets.follow(policy.as_deref(), |listener, stop| {
