@@ -47,13 +47,13 @@ pub fn await_state_backup(fixture: &Fixture) {
     let get = |path: &str| fixture.nodes.docker(1).get(&format!("gantry/resources/{path}"));
     wait::until("the state is backed up", 4 * WAIT_TIMEOUT, || {
         let (config, histories) = (get("backup-config/default")?, get("backup-history")?);
-        let backups =
-            histories.as_array().into_iter().flatten().flat_map(|it| it["Spec"]["Backups"].as_array());
-        let mut lines = Vec::from_iter(histories.as_array().into_iter().flatten().zip(backups).filter_map(
-            |(it, all)| {
-                Some(format!("{} {}\n", it["Metadata"]["Name"].as_str()?, all.last()?["ID"].as_str()?))
-            },
-        ));
+        let mut lines = Vec::new();
+        for history in histories.as_array().into_iter().flatten() {
+            let (name, spec) = (history["Metadata"]["Name"].as_str().unwrap_or_default(), &history["Spec"]);
+            let taken = spec["Backups"].as_array().and_then(|all| all.last()?["ID"].as_str());
+            lines.extend(taken.map(|id| format!("{name} {id}\n")));
+            lines.extend(spec["Parent"]["ID"].as_str().map(|id| format!("{name} from {id}\n")));
+        }
         lines.sort();
         let hash = gantry_model::digest::Digest::from_content(lines.concat().as_bytes()).hex();
         wait::that(
@@ -162,22 +162,23 @@ fn added_data(old: &Fixture) {
 
 fn renamed(old: &Fixture) {
     let (destination, gantry) = (Destination::new(old), old.gantry());
-    let file = |key: &str| {
+    let file = |key: &str, mounts: &str| {
         format!(
-            "{{x-gantry: {{backup: true}}, volumes: {{data: {{}}, other: {{}}}}, services: {{
-              {key}: {{image: 'sample:1', volumes: [data:/data]}}, wiki: {{image: 'sample:1', volumes: [other:/data]}}}}}}"
+            "{{x-gantry: {{backup: true}}, volumes: {{data: {{}}, logs: {{}}, other: {{}}}}, services: {{
+              {key}: {{image: 'sample:1', volumes: [{mounts}]}}, wiki: {{image: 'sample:1', volumes: [other:/data]}}}}}}"
         )
     };
-    old.up(&file("db"));
+    old.up(&file("db", "data:/data, logs:/logs"));
     old.exec("db", &["sh", "-c", "echo saved > /data/row"]);
     gantry.ok("backup create app_db");
-    assert_eq!(old.try_up(&file("postgres"), &["--remove-orphans"]).code, 0);
+    assert_eq!(old.try_up(&file("postgres", "data:/data"), &["--remove-orphans"]).code, 0);
     gantry.ok("backup create app_wiki");
     await_state_backup(old);
 
     let new = Nodes::up(1);
     new.cli(1).ok(&format!("backup recover --force {}", destination.arguments()));
     assert_eq!(read(&new, "app_postgres", "/data/row"), "saved");
+    new.cli(1).ok("backup confirm --recovery");
     for gantry in [gantry, new.cli(1)] {
         assert_eq!(
             gantry.ok("backup ls --format {{.Repository}} app_postgres").rsplit('/').next(),

@@ -21,7 +21,7 @@ pub struct BackupHistory {
     pub state: OriginState,
     /// The IDs of the volumes that have the data.
     pub volumes: BTreeSet<String>,
-    /// The backup of another origin from which a recovery has restored the data.
+    /// The backup from which the data was restored, until the next backup is complete.
     pub parent: Option<BackupRef>,
     /// The backups, oldest first.
     pub backups: Vec<BackupRecord>,

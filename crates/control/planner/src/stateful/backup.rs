@@ -342,11 +342,16 @@ pub fn after_recovery(state: &State, now: Timestamp) -> Vec<Change> {
     histories.chain(configs).map(|resource| Change::force(resource.into())).collect()
 }
 
-/// Returns a hash of the services' latest backups. A recovery trusts only the backups that the state lists,
+/// Returns a hash of the services' latest backups and restores. A recovery trusts only the backups that the state lists,
 /// so the state is backed up again whenever this changes.
 pub fn latest_backups_hash(state: &State) -> String {
     let all = state.resources().all::<BackupHistory>();
-    let latest = all.filter_map(|it| Some(format!("{} {}\n", it.metadata.name, it.spec.latest()?.id)));
+    let latest = all.flat_map(|it| {
+        let taken = it.spec.latest().map(|backup| format!("{} {}\n", it.metadata.name, backup.id));
+        let restored =
+            it.spec.parent.iter().map(|backup| format!("{} from {}\n", it.metadata.name, backup.id));
+        taken.into_iter().chain(restored)
+    });
     let text = String::from_iter(BTreeSet::from_iter(latest));
     if text.is_empty() { text } else { Digest::from_content(text.as_bytes()).hex() }
 }

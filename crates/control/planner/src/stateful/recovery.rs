@@ -49,24 +49,20 @@ fn is_paused(service: &Service) -> bool {
 }
 
 /// Returns the path and the history of the repository with a service's data. Until its first backup, a
-/// renamed service has that of its earlier name.
+/// renamed service has that of its earlier name, and a restored one that of the restored backup.
 pub fn repository<'s>(state: &'s State, service: &Service) -> (String, Option<&'s BackupHistory>) {
     let own = backup::history(state, service);
     if own.and_then(BackupHistory::latest).is_none() {
-        if let Some(parent) = own.and_then(|it| it.parent.as_ref()) {
-            return (parent.repository.clone(), own);
-        }
         // The restored volumes have other IDs.
-        let restored = status(state).and_then(|it| it.services.get(&service.spec.name)?.backup.as_ref());
+        let planned = || status(state)?.services.get(&service.spec.name)?.backup.as_ref();
+        let restored = own.and_then(|it| it.parent.as_ref()).or_else(planned);
         if let Some(path) = restored.map(|it| &it.repository) {
             return (path.clone(), state.resources().get::<BackupHistory>(path).map(|it| it.spec));
         }
         let ids = BTreeSet::from_iter(records(state, service).into_values().map(|record| record.id.clone()));
         let is_orphan = |path: &str| state.services().iter().all(|it| repository_path(&it.spec) != path);
         let all = state.resources().all::<BackupHistory>();
-        let same = all.filter(|it| {
-            !it.spec.volumes.is_empty() && it.spec.volumes.is_subset(&ids) && is_orphan(&it.metadata.name)
-        });
+        let same = all.filter(|it| !it.spec.volumes.is_disjoint(&ids) && is_orphan(&it.metadata.name));
         if let Some((_, it)) = same.filter_map(|it| Some((it.spec.latest()?.time, it))).max_by_key(|it| it.0)
         {
             return (it.metadata.name.clone(), Some(it.spec));
@@ -80,15 +76,26 @@ pub fn repository<'s>(state: &'s State, service: &Service) -> (String, Option<&'
 fn choose(
     state: &State,
     service: &Service,
-    history: Option<&BackupHistory>,
+    (repository, history): (&str, Option<&BackupHistory>),
     mut backups: Vec<BackupView>,
     id: Option<&String>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<BackupView>> {
     let name = &service.spec.name;
     backup::mark(state, service, history, &mut backups);
-    // A recovered service has no backup of its new origin at first.
-    let parent = history.filter(|it| it.latest().is_none() && id.is_none()).and_then(|it| it.parent.as_ref());
+    // Whoever has restored an earlier backup does not want the latest one back.
+    let restored = backup::history(state, service).and_then(|it| it.parent.as_ref()).filter(|_| id.is_none());
+    let is_listed = |parent: &&BackupRef| {
+        parent.repository == repository
+            && backups.iter().any(|it| it.origin == parent.origin && it.id == parent.id)
+    };
+    let parent = restored.filter(is_listed);
+    warnings.extend(restored.filter(|_| parent.is_none()).map(|BackupRef { repository, id, .. }| {
+        format!(
+            "service {name} had the data of another backup. To get that back, run `gantry backup restore --from \
+             {repository} {name} {id}` afterward"
+        )
+    }));
     // A recovered server may have been lost before it has saved its state.
     let cluster = state.cluster().map(|it| it.cluster.id.as_str());
     let is_own = |it: &BackupView| it.is_current || parent.is_some() || Some(it.cluster.as_str()) == cluster;
@@ -98,9 +105,12 @@ fn choose(
     match backup::choose(backups, history, wanted.map(String::as_str), origin) {
         Ok(chosen) => {
             let later = latest.filter(|latest| id.is_none() && *latest > chosen.id);
-            warnings.extend(later.map(|later| {
-                format!("service {name} has a later backup, which the cluster state does not list as complete. {}", flag(&later))
-            }));
+            let remark = match parent {
+                Some(_) => " than the one that it was restored from",
+                None => ", which the cluster state does not list as complete",
+            };
+            warnings
+                .extend(later.map(|it| format!("service {name} has a later backup{remark}. {}", flag(&it))));
             Ok(Some(chosen))
         }
         Err(reason) if id.is_some() => {
@@ -146,8 +156,14 @@ fn assign(
             continue;
         };
         let (repository, history) = repository(state, service);
-        let Some(found) =
-            choose(state, service, history, all.clone(), chosen.get(&name), &mut status.warnings)?
+        let Some(found) = choose(
+            state,
+            service,
+            (&repository, history),
+            all.clone(),
+            chosen.get(&name),
+            &mut status.warnings,
+        )?
         else {
             continue;
         };

@@ -18,6 +18,7 @@ use gantry_model::error::chain;
 use gantry_model::member::MemberView;
 use gantry_model::plan::{PlanCommand, PlanRequest, PlanView};
 use gantry_model::service::Service;
+use gantry_model::team::team_of;
 use gantry_planner::backup::ChoiceError;
 use gantry_planner::{State, backup, find, member, plans};
 use gantry_resources::backup_config::{self, BackupConfig, is_repository_path, repository_path};
@@ -165,9 +166,15 @@ impl<'s> Source<'s> {
             let name = &service.spec.name;
             return Err(ApiError::conflict(format!("service {name} has no backups. Set x-gantry.backup")));
         }
+        // An administrator may have restored one backup of another team, which gives no access to the others.
+        let is_of_team = |path: &str| {
+            let history = state.resources().get::<BackupHistory>(path);
+            history.is_some_and(|it| team_of(&it.metadata.labels) == team_of(&service.spec.labels))
+        };
         let path = match from {
-            None if destination.is_none() => gantry_planner::recovery::repository(state, service).0,
-            None => repository_path(&service.spec),
+            None => Some(gantry_planner::recovery::repository(state, service).0)
+                .filter(|path| destination.is_none() && is_of_team(path))
+                .unwrap_or_else(|| repository_path(&service.spec)),
             Some(path) if is_repository_path(&path) => path,
             Some(name) => {
                 state.service_named(&name).map(|other| repository_path(&other.spec)).ok_or_else(|| {
@@ -252,8 +259,13 @@ async fn verify(
     let source = Source::find(&state, &service, None, None)?;
     let (chosen, backup) = source.choose(&state, &service, request.backup, request.origin).await?;
     // The service's command reads the data, which may be another cluster's.
-    if !chosen.is_current {
-        principal.require_all()?;
+    if !chosen.is_current
+        && backup::history(&state, &service).is_none_or(|it| it.parent.as_ref() != Some(&backup))
+    {
+        principal.require_all().map_err(|mut error| {
+            error.message = format!("backup {} is of another origin: {}", backup.id, error.message);
+            error
+        })?;
     }
     daemon.cluster.control_plan(&id, PlanRequest::Verify(backup)).await?;
     Ok(chosen)

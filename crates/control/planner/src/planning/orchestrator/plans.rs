@@ -256,7 +256,8 @@ fn finish(draft: &mut Draft<'_>, service: &mut Service, index: usize) {
         (plan.state, plan.succeeded_at, plan.due_since) = (PlanState::Complete, Some(draft.now), None);
         let is_recovery = restore::is_recovery(plan);
         if plan.name == RESTORE {
-            restore::record(draft, service);
+            let parent = restore::source(plan).cloned();
+            restore::record(draft, service, parent);
         }
         if is_recovery {
             // The replicas are no longer held, and must wait for the data of the other services.

@@ -17,11 +17,10 @@ use crate::{member, plans, volume};
 use gantry_model::backup::BackupRef;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
-use gantry_model::plan::{Action, PlanRequest, PlanState};
+use gantry_model::plan::{PlanRequest, PlanState};
 use gantry_model::service::Service;
 use gantry_resources::application::api::LifecycleRequest;
 use gantry_resources::application::{Application, DeploymentState, Write, service_key};
-use gantry_resources::backup_config;
 use gantry_resources::recovery::{
     DisasterRecovery, NAME, RecoveredService, RecoveryPhase as Phase, RecoveryStatus,
 };
@@ -50,15 +49,8 @@ pub fn plan(state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
         changes.extend(restored.filter_map(|(name, item)| {
             // A user may have restored another backup since.
             let service = state.service_named(name)?;
-            let is_later = |plan: &&gantry_model::plan::Plan| {
-                plan.state == PlanState::Complete && plan.started_at > item.since
-            };
-            let mut steps = service.plan(RESTORE).filter(is_later).into_iter().flat_map(|plan| &plan.steps);
-            let later = steps.find_map(|step| match &step.action {
-                Action::Execute(kind) => kind.restored().filter(|it| it.destination == backup_config::NAME),
-                _ => None,
-            });
-            backup::confirm(&after, service, later.or(item.backup.as_ref()).cloned()).ok()
+            let parent = backup::history(state, service).and_then(|it| it.parent.as_ref());
+            backup::confirm(&after, service, parent.or(item.backup.as_ref()).cloned()).ok()
         }));
         return Plan { changes, wake_at: None };
     }

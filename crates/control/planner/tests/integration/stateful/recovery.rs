@@ -14,7 +14,7 @@ use gantry_planner::{Change, application, backup, plans, recovery, validate};
 use gantry_resources::application::{
     Application, ApplicationStatus, DeploymentState, DeploymentStatus, LABEL_DIR, Stage,
 };
-use gantry_resources::backup_config::{BackupConfig, NAME};
+use gantry_resources::backup_config::{BackupConfig, NAME, repository_path};
 use gantry_resources::recovery::{DisasterRecovery, RecoveryPhase as Phase, RecoveryStatus, RecoveryUpdate};
 use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource};
@@ -246,6 +246,51 @@ fn a_backup_that_a_user_restores_during_a_recovery_is_the_one_that_the_next_reco
     let listed = listing(&world, &[(&first.origin, "earlier"), (&first.origin, &first.id)]);
     let next = recovery::prepare(&world.state, listed, &BTreeMap::new(), "host3").expect("a plan");
     assert_eq!(next.services["db"].backup, Some(chosen));
+}
+
+#[test]
+fn a_recovery_gets_the_backup_that_was_last_taken_or_restored() {
+    let mut world = cluster(2);
+    world.init_backups();
+    let db = world.deploy_members(database(2, &[("backup", "true")]));
+    let back_up = |world: &mut World| {
+        world.control("backup", PlanCommand::Start);
+        world.await_plan(&db, "backup", PlanState::Complete);
+        let history = backup::history(&world.state, &world.service(&db)).expect("a history");
+        let (origin, id) = (history.origin.clone(), history.latest().expect("a backup").id.clone());
+        BackupRef {
+            destination: NAME.into(),
+            repository: repository_path(&world.service(&db).spec),
+            origin,
+            id,
+        }
+    };
+    let restore = |world: &mut World, backup: &BackupRef| {
+        let (saved, request) =
+            (backup::latest_backups_hash(&world.state), PlanRequest::Restore(backup.clone()));
+        world.apply(&plans::apply(&world.state, "db", &request, world.now).expect("a restore"));
+        world.await_plan(&db, "restore", PlanState::Complete);
+        assert_ne!(backup::latest_backups_hash(&world.state), saved, "the state is not backed up again");
+    };
+    let plan = |world: &World, all: &[&BackupRef]| {
+        let listed = listing(world, &Vec::from_iter(all.iter().map(|it| (&*it.origin, &*it.id))));
+        let plan = recovery::prepare(&world.state, listed, &BTreeMap::new(), "host3").expect("a plan");
+        (plan.services["db"].backup.clone().expect("a backup"), plan.warnings.concat())
+    };
+    let [good, bad] = [(); 2].map(|()| back_up(&mut world));
+    restore(&mut world, &good);
+    let (chosen, warning) = plan(&world, &[&good, &bad]);
+    assert!(chosen == good && warning.ends_with(&format!("--backup db={}", bad.id)), "{chosen:?}: {warning}");
+
+    restore(
+        &mut world,
+        &BackupRef { repository: "services/other".into(), id: "foreign".into(), ..good.clone() },
+    );
+    let (chosen, warning) = plan(&world, &[&good, &bad]);
+    assert!(chosen == bad && warning.contains("--from services/other db foreign"), "{chosen:?}: {warning}");
+
+    let next = back_up(&mut world);
+    assert_eq!(plan(&world, &[&good, &bad, &next]), (next, String::new()));
 }
 
 #[test]

@@ -158,7 +158,7 @@ fn conclude(draft: &mut Draft<'_>, service: &Service, plan: &Plan, spec: &Backup
             let normal = earlier.iter().rfind(is_normal).filter(|it| it.is_dump == new.is_dump);
             let least = |bytes: u64| u128::from(bytes) * u128::from(100 - spec.max_shrink) / 100;
             new.shrunk_from = normal.map(|it| it.bytes).filter(|bytes| u128::from(new.bytes) < least(*bytes));
-            (new.is_complete, history.volumes) = (true, volumes);
+            (new.is_complete, history.volumes, history.parent) = (true, volumes, None);
         }
         expired.backups = history.expired(&spec.retention);
     });

@@ -13,6 +13,7 @@ use gantry_model::plan::{Action, OperationKind, Plan, PlanState, Step, StepState
 use gantry_model::service::Service;
 use gantry_model::task::TaskState;
 use gantry_model::time::Time;
+use gantry_resources::backup_config;
 use gantry_resources::backup_history::OriginState;
 
 /// The phase that returns a service to its previous data.
@@ -170,11 +171,19 @@ pub fn finish_undo(plan: &mut Plan) {
     }
 }
 
-/// Records that a service has the data of a backup, so that its backups continue.
-pub fn record(draft: &mut Draft<'_>, service: &Service) {
+/// Returns the backup that a plan restores, if it is in the cluster's own destination.
+pub fn source(plan: &Plan) -> Option<&BackupRef> {
+    plan.steps.iter().find_map(|step| match &step.action {
+        Action::Execute(kind) => kind.restored().filter(|it| it.destination == backup_config::NAME),
+        _ => None,
+    })
+}
+
+/// Records that a service has the data of the backup `parent`, so that its backups continue.
+pub fn record(draft: &mut Draft<'_>, service: &Service, parent: Option<BackupRef>) {
     let volumes = volumes(&draft.state, service);
     edit(draft, service, |history| {
-        history.volumes = volumes;
+        (history.volumes, history.parent) = (volumes, parent);
         if history.state != OriginState::Recovered {
             history.state = OriginState::Active;
         }
