@@ -385,6 +385,17 @@ fn transfer(site: &Fixture) {
     old.ok(&format!("{SERVICE} --name client --replicas 0 --network app_default {IMAGE}"));
     has(&root.fails("team transfer app new").err, &["network app_default belongs to team new"]);
     old.ok("service rm client");
+    root.ok("team create third --allow use,kind=volume,team=old,name=app_data");
+    root.ok(&format!(
+        "{SERVICE} --name reader --replicas 0 -l gantry.team=third --mount src=app_data,dst=/d {IMAGE}"
+    ));
+    has(
+        &root.fails("team transfer app new").err,
+        &["team update third --allow-add use,kind=volume,team=new"],
+    );
+    root.ok("service rm reader");
+    let backup = site.path("cluster.backup");
+    root.ok(&format!("swarm backup {}", backup.display()));
     assert_eq!(new.ok("service ls -q"), "", "a refused transfer has an effect");
 
     site.kill_daemon(3);
@@ -404,6 +415,11 @@ fn transfer(site: &Fixture) {
     new.ok("compose -p app exec -T web ls /data/marker /cache/marker");
     new.ok("down -v -p app");
     assert!(!site.docker(3).ok("volume ls -q").lines().any(|name| name == "app_data"));
+
+    // The snapshots go back, although their volumes are gone.
+    let restored = root.try_run(["swarm", "restore", "-f", &backup.display().to_string()]);
+    has(&(restored.out + &restored.err), &["application app returns to its former team"]);
+    shows(&site.socket_on(3, "old"), "volume ls -q", "app_data.snapshot-");
 }
 
 /// What a team does with the name `NAME`, which others will use too.

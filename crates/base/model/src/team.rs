@@ -2,6 +2,7 @@
 
 use crate::names::InvalidName;
 use crate::service::{LABEL_STACK, ServiceSpec};
+use crate::task_volume::APPLICATION_LABELS;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -90,8 +91,7 @@ pub struct Transfer {
 impl Transfer {
     /// Returns whether a container or volume with these labels is a part of the application, in either team.
     pub fn has(&self, labels: &BTreeMap<String, String>) -> bool {
-        let is_named = |key: &&str| labels.get(*key) == Some(&self.application);
-        [LABEL_STACK, "com.docker.compose.project"].iter().any(is_named)
+        APPLICATION_LABELS.iter().any(|key| labels.get(*key) == Some(&self.application))
     }
 
     /// Returns the team of an object after `transfers`, which must be in order. `covers` says whether a transfer is

@@ -41,7 +41,7 @@ use crate::request::{Filters, PruneResult, VolumeRequest, VolumeView};
 use gantry_model::container::check_volume_name;
 use gantry_model::id::ContainerId;
 use gantry_model::task_volume::{
-    FILESYSTEM_OPTION, SIZE_OPTION, SNAPSHOT_LABEL, has_own_storage, is_set_aside,
+    FILESYSTEM_OPTION, SIZE_OPTION, has_own_storage, is_copy_name, is_set_aside,
 };
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};
@@ -409,7 +409,7 @@ impl Volumes {
         volumes.retain(|volume| {
             (all || volume.anonymous)
                 && !is_set_aside(&volume.name)
-                && !volume.labels.contains_key(SNAPSHOT_LABEL)
+                && !is_copy_name(&volume.name)
                 && self.built_in(&volume.driver).is_some()
                 && !used.contains_key(&volume.name)
                 && filter::prunable(&volume.labels, volume.created, filters, None)

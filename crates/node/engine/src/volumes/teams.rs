@@ -3,8 +3,9 @@
 use super::Volumes;
 use crate::error::Result;
 use crate::record::{Table, VolumeRecord};
-use gantry_model::task_volume::original_name;
+use gantry_model::task_volume::{APPLICATION_LABELS, original_name};
 use gantry_model::team::{Transfer, set_team, team_of};
+use std::collections::BTreeMap;
 
 impl Volumes {
     /// Applies `transfers`, which must be in order, to the volumes that existed at their time.
@@ -15,12 +16,8 @@ impl Volumes {
     pub async fn change_teams(&self, transfers: &[Transfer]) -> Result<()> {
         let names = Vec::from_iter(self.inner.known.lock().keys().cloned());
         for name in names {
-            // Snapshots and data that was set aside have no labels of their application.
-            let original = self.known(original_name(&name).unwrap_or(&name));
             let team = |record: &VolumeRecord| {
-                let covers = |it: &Transfer| {
-                    record.created <= it.time && original.as_ref().is_some_and(|own| is_part_of(own, it))
-                };
+                let covers = |it: &Transfer| record.created <= it.time && is_part_of(record, it);
                 let team = Transfer::final_team(transfers, team_of(&record.labels), covers);
                 (team != team_of(&record.labels)).then(|| team.to_owned())
             };
@@ -36,8 +33,14 @@ impl Volumes {
     }
 }
 
+fn has_application(labels: &BTreeMap<String, String>) -> bool {
+    APPLICATION_LABELS.iter().any(|key| labels.contains_key(*key))
+}
+
 fn is_part_of(volume: &VolumeRecord, transfer: &Transfer) -> bool {
     // The name of a service's anonymous volume is SERVICE_HASH_SLOT.
-    let service = volume.name.rsplitn(3, '_').nth(2).filter(|_| volume.anonymous);
+    let name = original_name(&volume.name).or(volume.anonymous.then_some(&volume.name));
+    let service =
+        name.and_then(|name| name.rsplitn(3, '_').nth(2)).filter(|_| !has_application(&volume.labels));
     transfer.has(&volume.labels) || service.is_some_and(|name| transfer.services.contains(name))
 }

@@ -14,6 +14,7 @@ use crate::store::store_dir::Description;
 use gantry_model::id::NodeId;
 use gantry_model::node::{self, Availability, NodeRole};
 use gantry_model::store::{RestoreRequest, StoreSpec};
+use gantry_planner::application::transfer;
 use gantry_planner::kinds::KINDS;
 use gantry_planner::table::{Keyed, Table};
 use gantry_planner::usage::KEPT_KINDS;
@@ -30,7 +31,7 @@ use jiff::Timestamp;
 
 /// Maximum number of names listed in one message.
 const MAX_LISTED_NAMES: usize = 10;
-const RBAC_RECORDS: &str = "Users, groups, roles, tokens and sockets";
+const RBAC_RECORDS: &str = "Access control records";
 const ACCESS_CONTROL_OFF_WARNING: &str = "WARNING: the backup has no users, so restoring the backup turns access control off. Anyone who can open a node's socket or who holds a client certificate will have full access.";
 const REVOKED_ACCESS_WARNING: &str =
     "WARNING: passwords, tokens and permissions that were revoked since the backup are valid again.";
@@ -87,6 +88,11 @@ impl Cluster {
         };
         place.check().await?;
         notes.extend(differences(&state, &present));
+        let (changes, applications) = transfer::undo(&state, &present, Timestamp::now());
+        apply(&mut state, &changes)?;
+        notes.extend(applications.iter().map(|name| {
+            format!("WARNING: application {name} returns to its former team, with its volumes and their current data.")
+        }));
         let managers = self.store().await?.managers.into_iter().filter(|other| other.index == 0);
         notes.extend(managers.map(|other| absent(&format!("{} ({})", other.hostname, other.addr))));
         if present.resources().all::<Volume>().next().is_some() {

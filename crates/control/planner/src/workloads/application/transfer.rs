@@ -47,9 +47,8 @@ pub fn plan(
     let missing = || ValidationError::NoSuchResource { noun: Application::NOUN, name: name.to_owned() };
     let from = team_of(super::owner_labels(state, name).ok_or_else(missing)?);
     let services = Vec::from_iter(super::services(state, name));
-    let number = state.rbac().iter().filter(|it| Transfer::from_record(&it.record).is_some()).count();
     let transfer = Transfer {
-        name: format!("{number:010}"),
+        name: key(transfers(state).count()),
         application: name.to_owned(),
         from: from.to_owned(),
         to: to.to_owned(),
@@ -62,13 +61,7 @@ pub fn plan(
             "cannot transfer application {name} to team {to}: {reason}"
         )));
     }
-    let entry = Entry {
-        key: Transfer::key(&transfer.name),
-        version: 0,
-        created_at: now,
-        record: transfer.clone().into(),
-    };
-    let mut changes = vec![Change::create(Object::Rbac(Box::new(entry)))];
+    let mut changes = vec![record(transfer.clone())];
     changes
         .extend(objects(state, &transfer).chain(resources(state, &transfer, &services)).map(Change::replace));
     let mut next = state.preview(now, &changes)?;
@@ -82,6 +75,37 @@ pub fn plan(
         changes.extend(own);
     }
     Ok((transfer, changes))
+}
+
+fn transfers(state: &State) -> impl Iterator<Item = &Transfer> {
+    state.rbac().sorted().into_iter().filter_map(|it| Transfer::from_record(&it.record))
+}
+
+fn key(number: usize) -> String {
+    format!("{number:010}")
+}
+
+fn record(transfer: Transfer) -> Change {
+    let (key, created_at) = (Transfer::key(&transfer.name), transfer.time);
+    Change::create(Object::Rbac(Box::new(Entry { key, version: 0, created_at, record: transfer.into() })))
+}
+
+/// Returns the changes to a `restored` state that make the nodes undo the transfers that only the `present` one
+/// has, and the names of the applications that thereby return to their teams.
+pub fn undo(restored: &State, present: &State, now: Timestamp) -> (Vec<Change>, BTreeSet<String>) {
+    let all = Vec::from_iter(transfers(present));
+    let lost = all.get(transfers(restored).count()..).unwrap_or_default();
+    // The volumes of an application that the restore removes stay where they are.
+    let undone = lost.iter().rev().filter(|it| super::owner_labels(restored, &it.application).is_some());
+    let reversed = undone.clone().zip(all.len()..).map(|(it, number)| Transfer {
+        name: key(number),
+        from: it.to.clone(),
+        to: it.from.clone(),
+        time: now,
+        ..Transfer::clone(it)
+    });
+    let records = lost.iter().copied().cloned().chain(reversed).map(record).collect();
+    (records, undone.map(|it| it.application.clone()).collect())
 }
 
 /// Returns what has to end first. Work in progress would go on to create objects in the former team.
@@ -128,25 +152,29 @@ pub fn is_own_volume(transfer: &Transfer, mount: &Mount) -> bool {
 
 /// Names a local volume that a service could no longer mount. Admission sees only the volumes of one node.
 fn shared_volume(state: &State, transfer: &Transfer) -> Option<String> {
-    let of_team =
-        state.services().iter().map(|it| &it.spec).filter(|it| team_of(&it.labels) == transfer.from);
+    let specs = state.services().iter().map(|it| &it.spec);
     let mounts =
-        Vec::from_iter(of_team.flat_map(|spec| volume_mounts(spec).map(move |(mount, _)| (spec, mount))));
-    let moves = |spec: &ServiceSpec| is_part_of(&spec.labels, &transfer.application);
+        Vec::from_iter(specs.flat_map(|spec| volume_mounts(spec).map(move |(mount, _)| (spec, mount))));
+    let moves = |spec: &ServiceSpec| transfer.services.contains(&spec.name);
     let own = mounts.iter().filter(|(spec, mount)| moves(spec) && is_own_volume(transfer, mount));
     let own = BTreeSet::from_iter(own.map(|(_, mount)| &mount.source));
     mounts.iter().find_map(|(spec, Mount { source, .. })| {
+        let may_use = |user: &str, owner: &str| {
+            let mut labels = Labels::new();
+            set_team(&mut labels, owner);
+            team::may_use(state, user, &Operation::new(Verb::Use, Kind::Volume, source, &labels))
+        };
+        let (from, to, team) = (transfer.from.as_str(), transfer.to.as_str(), team_of(&spec.labels));
         let (user, owner) = match (moves(spec), own.contains(source)) {
-            (true, false) => (&transfer.to, &transfer.from),
-            (false, true) if !source.is_empty() => (&transfer.from, &transfer.to),
+            (true, false) => (to, from),
+            // A team that could not use it has another volume with that name.
+            (false, true) if !source.is_empty() && may_use(team, from) => (team, to),
             _ => return None,
         };
-        let mut labels = Labels::new();
-        set_team(&mut labels, owner);
-        (!team::may_use(state, user, &Operation::new(Verb::Use, Kind::Volume, source, &labels))).then(|| {
+        (!may_use(user, owner)).then(|| {
             format!(
-                "service {} would mount the volume {source} of another team. Share it first: gantry team update {user} \
-                 --allow-add use,kind=volume,team={owner},name={source}",
+                "service {} would mount the volume {source} of another team. Share it first: gantry team update \
+                 {user} --allow-add use,kind=volume,team={owner},name={source}",
                 spec.name
             )
         })
