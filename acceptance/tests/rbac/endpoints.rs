@@ -1,5 +1,5 @@
-//! Calls every path of the API with every method, as a stranger, a viewer and a member of another team. The paths come
-//! from the daemon's own table, so a new endpoint is covered at once.
+//! Calls every path of the API with every method, as a stranger, a viewer and a member of another team. The
+//! paths come from the daemon's own table, so a new endpoint is covered at once.
 
 use crate::rbac::{Fixture, shows, succeeds};
 use acceptance::docker::Docker;
@@ -17,7 +17,8 @@ pub const CASES: &[Case<Fixture>] =
 /// A text in every object of the team `victim`.
 const MARKER: &str = "confidential";
 
-/// Requests other than `GET` that change nothing of a team, so that they may succeed for anyone who has logged in.
+/// Requests other than `GET` that change nothing of a team, so that they may succeed for anyone who has
+/// logged in.
 const HARMLESS: &[&str] =
     &["/auth", "/build/cancel", "/build/prune", "/gantry/dashboard/link", "/gantry/settled"];
 /// Those that only read an object of the team.
@@ -63,7 +64,8 @@ fn furnish(site: &Fixture, victim: &Docker) -> [String; 2] {
     [victim.ok("service ps -q target_web"), exec.json()["Id"].as_str().expect("an ID").to_owned()]
 }
 
-/// Returns the paths that match a route and name an object of the team, where the route has a parameter for one.
+/// Returns the paths that match a route and name an object of the team, where the route has a parameter for
+/// one.
 fn paths(route: &str, [task, exec]: &[String; 2]) -> Vec<String> {
     let name = match route.trim_start_matches("/gantry").split('/').nth(1).unwrap_or_default() {
         "services" => "target_web",

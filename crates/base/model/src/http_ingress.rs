@@ -123,8 +123,8 @@ impl HttpIngressService {
         asked.or_else(|| self.ports.first().copied()).unwrap_or(DEFAULT_PORT)
     }
 
-    /// Returns what a node needs that serves no routes, but relays the requests of other nodes to its tasks. The
-    /// labels are left out, because they may have password hashes and tokens.
+    /// Returns what a node needs that serves no routes, but relays the requests of other nodes to its tasks.
+    /// The labels are left out, because they may have password hashes and tokens.
     #[must_use]
     pub fn without_routes(&self) -> Self {
         let ports = self.labels.iter().filter(|(key, _)| {

@@ -26,8 +26,8 @@ pub struct IngressConfig {
     pub https_redirect: HttpsRedirect,
     /// Whether Traefik labels take effect without `traefik.enable=true`.
     pub exposed_by_default: bool,
-    /// Placement constraints that select the nodes that serve routes. Only those get the certificates, their private
-    /// keys and the routing labels. Empty selects all nodes.
+    /// Placement constraints that select the nodes that serve routes. Only those get the certificates, their
+    /// private keys and the routing labels. Empty selects all nodes.
     pub constraints: Vec<String>,
     /// Middlewares that any route can use, by lowercase name. Options are written as in Traefik's labels,
     /// such as `{"ipallowlist.sourcerange": "10.0.0.0/8"}`.

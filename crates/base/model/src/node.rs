@@ -214,7 +214,8 @@ pub struct Connectivity {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeSpec {
-    /// The name that an administrator has given the node, if any. It replaces the hostname in the description.
+    /// The name that an administrator has given the node, if any. It replaces the hostname in the
+    /// description.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// User-defined key-value metadata.
@@ -254,7 +255,8 @@ string_enum! {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeDescription {
-    /// The node's name, which is its hostname unless another node had that first, or it has changed on a worker.
+    /// The node's name, which is its hostname unless another node had that first, or it has changed on a
+    /// worker.
     pub hostname: String,
     /// The hostname that the node reports, if that is not its name. Set by the leader.
     #[serde(rename = "GantryReportedHostname", skip_serializing_if = "String::is_empty")]

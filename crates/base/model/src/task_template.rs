@@ -23,7 +23,8 @@ pub struct TemplateError {
     pub source: Error,
 }
 
-/// The budget for all templates in a spec. Linux allows about as much for the environment and arguments of a process.
+/// The budget for all templates in a spec. Linux allows about as much for the environment and arguments of a
+/// process.
 const SPEC_BUDGET_MIB: usize = 2;
 /// The budget for all templated secrets and configs of a task.
 const FILES_BUDGET_MIB: usize = 16;

@@ -1,4 +1,5 @@
-//! The team that an object belongs to (docs/guides/access-control.md), and quota status (docs/guides/quotas.md).
+//! The team that an object belongs to (docs/guides/access-control.md), and quota status
+//! (docs/guides/quotas.md).
 
 use crate::names::InvalidName;
 use crate::service::{LABEL_STACK, ServiceSpec};
@@ -8,8 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The label in which the server stores an object's team. Admission sets it, and only a [`Transfer`] changes it. On a
-/// node, the label reserves the node for that team.
+/// The label in which the server stores an object's team. Admission sets it, and only a [`Transfer`] changes
+/// it. On a node, the label reserves the node for that team.
 pub const TEAM_LABEL: &str = "gantry.team";
 /// The team of the objects without [`TEAM_LABEL`]. An image without the label belongs to no team.
 pub const DEFAULT_TEAM: &str = "default";
@@ -67,8 +68,8 @@ pub fn named_owner(spec: &ServiceSpec) -> Result<String, InvalidOwnerLabel> {
     check_name(name).map(|()| name.clone()).map_err(InvalidOwnerLabel)
 }
 
-/// The record that an application has changed its team. Each node applies it to its own objects, whenever it learns
-/// of it, so a transfer needs no node to be up.
+/// The record that an application has changed its team. Each node applies it to its own objects, whenever it
+/// learns of it, so a transfer needs no node to be up.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Transfer {
@@ -94,8 +95,8 @@ impl Transfer {
         APPLICATION_LABELS.iter().any(|key| labels.get(*key) == Some(&self.application))
     }
 
-    /// Returns the team of an object after `transfers`, which must be in order. `covers` says whether a transfer is
-    /// about the object. Applying the same transfers to the result changes nothing.
+    /// Returns the team of an object after `transfers`, which must be in order. `covers` says whether a
+    /// transfer is about the object. Applying the same transfers to the result changes nothing.
     pub fn final_team<'t>(transfers: &'t [Self], team: &'t str, covers: impl Fn(&Self) -> bool) -> &'t str {
         transfers.iter().fold(team, |team, it| if it.from == team && covers(it) { &it.to } else { team })
     }

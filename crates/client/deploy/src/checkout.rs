@@ -14,6 +14,7 @@ use std::path::Path;
 /// The `x-gantry` keys that a preview does not get. Its backups would be mixed with real ones, its faults
 /// could target any service, and nobody would promote its updates.
 const PRODUCTION_SETTINGS: [&str; 3] = ["backup", "faults", "update"];
+
 /// Checks and changes the project of a checkout.
 pub fn adapt(project: &mut Project, checkout: &Checkout) -> Result<()> {
     check(project, &checkout.root)?;

@@ -1,12 +1,12 @@
-//! Refuses the keys of an untrusted project that would act on the client itself, where the server cannot see them.
-//! The server decides about everything that is deployed (`auth::admission::confinement`).
+//! Refuses the keys of an untrusted project that would act on the client itself, where the server cannot see
+//! them. The server decides about everything that is deployed (`auth::admission::confinement`).
 
 use crate::error::{Error, Result};
 use gantry_compose::Project;
 use gantry_compose::application::filter_files;
 
-/// Fails if deploying the project would run a program on the client, or send its files or sockets. `subject` names the
-/// project in the error, as in "a template".
+/// Fails if deploying the project would run a program on the client, or send its files or sockets. `subject`
+/// names the project in the error, as in "a template".
 pub fn check(project: &Project, subject: &str) -> Result<()> {
     let refuse = |key: &str| Err(Error::invalid(format!("{key}: {subject} may not use this key")));
     for (name, service) in &project.services {

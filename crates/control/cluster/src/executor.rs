@@ -80,8 +80,8 @@ pub trait Executor: Send + Sync + 'static {
     /// changes. The next call to [`Executor::follow_overlay`] applies the configuration.
     async fn learn_http_ingress(&self, _update: HttpIngressUpdate) {}
 
-    /// Gives the node's containers and volumes to the teams that their applications have been transferred to. The
-    /// agent calls this method with all transfers, in order, before it prepares tasks. It is idempotent.
+    /// Gives the node's containers and volumes to the teams that their applications have been transferred to.
+    /// The agent calls this method with all transfers, in order, before it prepares tasks. It is idempotent.
     async fn apply_transfers(&self, _transfers: &[gantry_model::team::Transfer]) -> Result<(), TaskError> {
         Ok(())
     }

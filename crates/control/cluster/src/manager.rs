@@ -89,8 +89,8 @@ pub struct Manager {
     membership: Arc<Mutex<()>>,
     /// Held while building a session message for a node.
     dispatch_lock: Arc<Mutex<()>>,
-    /// Held while a node is given its name, by the hash of its hostname. A single lock would let only one node join
-    /// at a time.
+    /// Held while a node is given its name, by the hash of its hostname. A single lock would let only one
+    /// node join at a time.
     naming: Arc<[Mutex<()>; 32]>,
     events: tokio::sync::broadcast::Sender<events::ClusterEvent>,
     stop: CancellationToken,

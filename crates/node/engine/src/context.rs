@@ -28,7 +28,7 @@ pub(crate) struct Context {
     pub starts: StartLimiter,
     pub claims: Claims,
     /// Until it is set, teams share nothing and have no limits.
-    pub teams: std::sync::OnceLock<Box<dyn crate::TeamPolicy>>,
+    pub teams: crate::teams::Teams,
     /// Canceled on shutdown to stop background tasks.
     pub closing: CancellationToken,
     pub trash: Trash,

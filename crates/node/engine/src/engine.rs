@@ -60,7 +60,7 @@ impl std::fmt::Debug for Engine {
 impl Engine {
     /// Tells the engine what teams share, and their limits. Only the first call has an effect.
     pub fn set_team_policy(&self, policy: Box<dyn crate::TeamPolicy>) {
-        drop(self.context.teams.set(policy));
+        drop(self.context.teams.0.set(policy));
     }
 
     /// Returns the names of all built-in and plugin drivers of the given kind.

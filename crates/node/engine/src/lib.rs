@@ -83,7 +83,6 @@ mod volumes;
 
 pub use config::{EngineConfig, RuntimeEntry, RuntimeKind};
 pub use containers::image_config::{program, run_config};
-pub use containers::merge::is_own_label;
 pub use containers::{ArchiveReader, Containers, Paused, Transient, TransientRequest, Wait};
 pub use dirs::tree_size;
 pub use engine::{Engine, Pods};
@@ -94,6 +93,7 @@ pub use log_driver::{check_log_defaults, check_log_options, log_drivers};
 pub use plugins::{ManagedPlugins, PluginSource};
 pub use processes::Processes;
 pub use record::Rootfs;
+pub use request::is_own_label;
 pub use request::*;
 pub use sandboxes::{ClusterAttachment, NetworkSource, Sandboxes};
 pub use spec::default_security::{has_default_paths, is_default_capability};

@@ -429,3 +429,11 @@ pub struct VolumeRequest {
     /// Labels to set on the volume.
     pub labels: BTreeMap<String, String>,
 }
+
+/// Returns whether `key` is one of the reserved labels that name a container's owning task, run or function.
+/// The daemon acts on these labels, so they are never inherited from images.
+pub fn is_own_label(key: &str) -> bool {
+    key.starts_with("com.docker.swarm.")
+        || key.starts_with("gantry.task.")
+        || matches!(key, "gantry.run" | "gantry.function.host")
+}

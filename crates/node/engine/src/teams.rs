@@ -1,13 +1,13 @@
 //! Keeps a container from using the images, volumes, networks and containers of another team.
 //!
-//! Admission checks what it can see. The node has the last word, because only it knows which object has a name at
-//! the moment of use.
+//! Admission checks what it can see. The node has the last word, because only it knows which object has a
+//! name at the moment of use.
 
-use crate::context::Context;
 use crate::error::{Conflict, Result};
 use gantry_model::digest::ImageId;
 use gantry_model::team::{TEAM_LABEL, team_of};
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 type Labels = BTreeMap<String, String>;
 
@@ -19,24 +19,30 @@ pub trait TeamPolicy: Send + Sync {
     /// Returns the labels of an image, with the team that has it now.
     fn image_labels(&self, id: &ImageId, labels: Labels) -> Labels;
 
-    /// Returns how many bytes of secrets and configs the containers of `team` may have on this node, if that is limited.
+    /// Returns how many bytes of secrets and configs the containers of `team` may have on this node, if that
+    /// is limited.
     fn file_limit(&self, team: &str) -> Option<u64>;
 }
 
-impl Context {
-    /// Fails unless an object with the labels `own` may use an image. One that was pulled or loaded has no team.
-    pub fn check_image_team(&self, own: &Labels, name: &str, id: &ImageId, labels: &Labels) -> Result<()> {
+/// The policy of a node, once the daemon has set it.
+#[derive(Default)]
+pub struct Teams(pub OnceLock<Box<dyn TeamPolicy>>);
+
+impl Teams {
+    /// Fails unless an object with the labels `own` may use an image. One that was pulled or loaded has no
+    /// team.
+    pub fn check_image(&self, own: &Labels, name: &str, id: &ImageId, labels: &Labels) -> Result<()> {
         if !labels.contains_key(TEAM_LABEL) {
             return Ok(());
         }
-        let current = self.teams.get().map(|teams| teams.image_labels(id, labels.clone()));
-        self.check_team(own, "image", name, current.as_ref().unwrap_or(labels))
+        let current = self.0.get().map(|teams| teams.image_labels(id, labels.clone()));
+        self.check(own, "image", name, current.as_ref().unwrap_or(labels))
     }
 
     /// Fails unless an object with the labels `own` may use the one with the labels `other`.
-    pub fn check_team(&self, own: &Labels, kind: &'static str, name: &str, other: &Labels) -> Result<()> {
+    pub fn check(&self, own: &Labels, kind: &'static str, name: &str, other: &Labels) -> Result<()> {
         let team = team_of(own);
-        let is_shared = || self.teams.get().is_some_and(|teams| teams.is_shared(team, kind, name, other));
+        let is_shared = || self.0.get().is_some_and(|teams| teams.is_shared(team, kind, name, other));
         if team == team_of(other) || is_shared() {
             return Ok(());
         }

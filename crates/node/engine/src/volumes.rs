@@ -202,7 +202,7 @@ impl Volumes {
         owner: Option<&ContainerId>,
     ) -> Result<VolumeRecord> {
         let check_owner = |other: &VolumeRecord| {
-            self.inner.context.check_team(&request.labels, "volume", &name, &other.labels)?;
+            self.inner.context.teams.check(&request.labels, "volume", &name, &other.labels)?;
             // No user can set these labels, so a volume without them is not the one that the daemon has made.
             match request.labels.keys().any(|key| crate::is_own_label(key) && !other.labels.contains_key(key))
             {

@@ -121,7 +121,8 @@ struct State {
 }
 
 impl DesiredRouterState {
-    /// Returns whether any service has routes, gets requests through other nodes, or scales up from zero on demand.
+    /// Returns whether any service has routes, gets requests through other nodes, or scales up from zero on
+    /// demand.
     fn needs_router(&self) -> bool {
         self.services
             .values()

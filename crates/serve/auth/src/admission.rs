@@ -106,7 +106,8 @@ impl<'a> Admission<'a> {
         self.require(&Resource::data(kind, "", spec).operation(Verb::Use))
     }
 
-    /// Checks that the team may have one more object on this node. `existing` returns the labels of all of its kind.
+    /// Checks that the team may have one more object on this node. `existing` returns the labels of all of
+    /// its kind.
     fn check_another<I: IntoIterator<Item = Labels>>(
         &self,
         limit: Limit,
@@ -139,7 +140,8 @@ impl<'a> Admission<'a> {
         if is_hidden { Ok(()) } else { self.defer(self.check_team(operation)) }
     }
 
-    /// Requires the use of an object that will have the name `name`, and adds the labels that the grant selects.
+    /// Requires the use of an object that will have the name `name`, and adds the labels that the grant
+    /// selects.
     fn claim(&self, kind: Kind, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
         labels.insert(TEAM_LABEL.to_owned(), self.team().to_owned());
         let claimed = self.principal.claim(Verb::Use, kind, name, labels).and_then(|()| {
@@ -194,8 +196,9 @@ pub fn resource(
     }
 }
 
-/// Checks that no object of another team has the name of a new container, network, secret or config with these labels.
-/// The write would fail anyway, but with an error that names the other object's ID and not its team.
+/// Checks that no object of another team has the name of a new container, network, secret or config with
+/// these labels. The write would fail anyway, but with an error that names the other object's ID and not its
+/// team.
 ///
 /// # Errors
 ///

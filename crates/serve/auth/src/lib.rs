@@ -35,6 +35,7 @@ pub mod admission;
 pub mod audit;
 pub mod audit_event;
 pub mod authz_plugins;
+mod bindings;
 pub mod credentials;
 pub mod endpoints;
 pub mod forwarded_identity;

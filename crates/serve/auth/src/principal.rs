@@ -60,7 +60,7 @@ impl Principal {
         })?;
         let applications = permissions.applications();
         if let Some(state) = (!applications.is_empty()).then(|| cluster.known_state()).flatten() {
-            permissions.bindings = crate::resource::bindings(&state, applications).into();
+            permissions.bindings = crate::bindings::find(&state, applications).into();
         }
         Ok(Self::with_permissions(identity, by, policy, permissions, audit_event))
     }
@@ -115,8 +115,8 @@ impl Principal {
         self
     }
 
-    /// Returns whether this principal deploys a stranger's code. Its builds then have their own cache, even for an
-    /// administrator.
+    /// Returns whether this principal deploys a stranger's code. Its builds then have their own cache, even
+    /// for an administrator.
     pub(crate) fn is_fork(&self) -> bool {
         self.confinement.as_ref().is_some_and(|it| it.level == Level::Fork)
     }
@@ -223,17 +223,17 @@ impl Principal {
         Ok(())
     }
 
-    /// Authorizes creating or updating the request's main resource, sets it as the audit target, and stores its
-    /// team in `labels`. That is the team that `labels` name, or else that of the first grant that allows the
-    /// write. `old` holds the current labels, or is `None` for a new resource.
+    /// Authorizes creating or updating the request's main resource, sets it as the audit target, and stores
+    /// its team in `labels`. That is the team that `labels` name, or else that of the first grant that allows
+    /// the write. `old` holds the current labels, or is `None` for a new resource.
     ///
-    /// An update never takes its team from `old`. Otherwise a team could create an object first, and receive what
-    /// an administrator writes under that name.
+    /// An update never takes its team from `old`. Otherwise a team could create an object first, and receive
+    /// what an administrator writes under that name.
     ///
     /// # Errors
     ///
-    /// Returns 403 if no grant is compatible with the resource, 400 if the team does not exist, and 409 if `old`
-    /// has another team.
+    /// Returns 403 if no grant is compatible with the resource, 400 if the team does not exist, and 409 if
+    /// `old` has another team.
     pub fn own(
         &self,
         kind: Kind,

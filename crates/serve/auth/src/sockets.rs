@@ -29,8 +29,8 @@ pub struct Sockets {
     /// The state of each scoped socket, keyed by name. If the socket is open, the value is a guard that stops
     /// the socket's server when dropped. If the socket failed to open, the value is the error.
     open: watch::Sender<BTreeMap<String, Result<DropGuard, ListenError>>>,
-    /// The permits for connections, by the owner of the sockets. A connection that sends no request is not counted
-    /// elsewhere, and a user can create many sockets.
+    /// The permits for connections, by the owner of the sockets. A connection that sends no request is not
+    /// counted elsewhere, and a user can create many sockets.
     permits: Mutex<BTreeMap<String, Arc<Semaphore>>>,
 }
 

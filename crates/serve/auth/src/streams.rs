@@ -1,5 +1,5 @@
-//! Closes long-lived responses, such as logs and terminals, when their client loses permission, and limits how
-//! many connections a client has.
+//! Closes long-lived responses, such as logs and terminals, when their client loses permission, and limits
+//! how many connections a client has.
 
 use crate::Principal;
 use crate::audit_event::AllowedOperation;
@@ -61,8 +61,8 @@ impl Streams {
     }
 }
 
-/// Counts the open connections of each restricted user, and of each socket that root has created. Every connection
-/// holds a clone of its client's counter.
+/// Counts the open connections of each restricted user, and of each socket that root has created. Every
+/// connection holds a clone of its client's counter.
 #[derive(Default)]
 pub struct Connections(Mutex<HashMap<String, Arc<()>>>);
 

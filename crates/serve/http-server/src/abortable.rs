@@ -47,8 +47,8 @@ impl AbortHandle {
         Some(Self(Arc::new(Shared { _permit: place, ..Shared::default() })))
     }
 
-    /// Returns a place for a reference that lasts as long as the connection, with which a client's connections can be
-    /// counted.
+    /// Returns a place for a reference that lasts as long as the connection, with which a client's
+    /// connections can be counted.
     pub fn counter(&self) -> &OnceLock<Arc<()>> {
         &self.0.counter
     }

@@ -106,7 +106,8 @@ pub enum Subject {
     Service(String),
     /// A volume, by name. Its size is stored as the first value of each sample.
     Volume(String),
-    /// A route of the reverse proxy, by service and rule. `routes` defines the key of a service, and the values of its samples.
+    /// A route of the reverse proxy, by service and rule. `routes` defines the key of a service, and the
+    /// values of its samples.
     Route(String, String),
 }
 

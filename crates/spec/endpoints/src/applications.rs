@@ -119,8 +119,8 @@ endpoints! {
         name: String,
     } -> 204 Empty;
 
-    /// Gives an application to another team, with its services, releases, networks, secrets, configs, volumes, images
-    /// and backups. Fails if a service would then use something that its team may not.
+    /// Gives an application to another team, with its services, releases, networks, secrets, configs,
+    /// volumes, images and backups. Fails if a service would then use something that its team may not.
     TransferApplication: POST "/gantry/applications/{name}/transfer" {
         /// The name of the application.
         name: String,

@@ -135,8 +135,8 @@ pub struct Alert {
     pub severity: Severity,
     /// The affected node, service or container.
     pub about: String,
-    /// For an alert about a service or container, the labels that name its team and application. Others are shown
-    /// only to those who may read `system`.
+    /// For an alert about a service or container, the labels that name its team and application. Others are
+    /// shown only to those who may read `system`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<std::collections::BTreeMap<String, String>>,
     /// Description of the problem and its cause.

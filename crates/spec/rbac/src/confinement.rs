@@ -1,4 +1,5 @@
-//! Limits for code that the user who deploys it has not written. They apply in addition to that user's permissions.
+//! Limits for code that the user who deploys it has not written. They apply in addition to that user's
+//! permissions.
 
 use crate::{Kind, Operation, Verb};
 use gantry_model::reference::Reference;
@@ -12,7 +13,8 @@ const BRANCH_MOUNTS: [&str; 4] = ["/etc/localtime", "/etc/timezone", "/etc/ssl/c
 /// The capabilities that a branch may add, which databases ask for.
 const BRANCH_CAPABILITIES: [&str; 2] = ["IPC_LOCK", "SYS_NICE"];
 
-/// The registries that a fork may name. Any other name could be a private address, which a node would connect to.
+/// The registries that a fork may name. Any other name could be a private address, which a node would connect
+/// to.
 const PUBLIC_REGISTRIES: [&str; 8] = [
     "docker.io",
     "gcr.io",

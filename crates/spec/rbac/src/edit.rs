@@ -335,8 +335,8 @@ fn verbs() -> String {
     Verb::ALL.iter().map(|verb| verb.as_str()).chain([grant::ALL]).collect::<Vec<_>>().join(", ")
 }
 
-/// Checks that all referenced roles, teams and groups exist. The grant parser treats any unknown word as a role
-/// name, so this check also catches misspelled verbs.
+/// Checks that all referenced roles, teams and groups exist. The grant parser treats any unknown word as a
+/// role name, so this check also catches misspelled verbs.
 fn check_references(before: &Policy, policy: &Policy) -> Result<(), InvalidEdit> {
     let built_in = role::built_in();
     let is_role =

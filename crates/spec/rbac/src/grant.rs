@@ -31,7 +31,8 @@ pub struct Grant {
     pub kinds: BTreeSet<Kind>,
     /// Exact names, or prefixes followed by `*`. Empty matches all names.
     pub names: BTreeSet<String>,
-    /// Labels that an object must have. The terms `team=` and `application=` select the labels that store those.
+    /// Labels that an object must have. The terms `team=` and `application=` select the labels that store
+    /// those.
     pub labels: Labels,
 }
 

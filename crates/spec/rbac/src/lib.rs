@@ -1,7 +1,8 @@
 //! Role-based access control (docs/guides/access-control.md).
 //!
-//! A [`Grant`] allows [`Verb`]s on objects selected by team, [`Kind`], name and labels. A [`Policy`] compiles the
-//! stored records and resolves an [`Identity`] to [`Permissions`], which allow or deny each [`Operation`].
+//! A [`Grant`] allows [`Verb`]s on objects selected by team, [`Kind`], name and labels. A [`Policy`] compiles
+//! the stored records and resolves an [`Identity`] to [`Permissions`], which allow or deny each
+//! [`Operation`].
 //!
 //! Grants are purely additive: their order is irrelevant, and adding one never removes a permission. The
 //! crate performs no I/O. Times, IDs and hashes are passed as arguments.

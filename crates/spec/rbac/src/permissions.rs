@@ -21,7 +21,8 @@ pub struct Permissions {
     pub(crate) scope: Option<Arc<Rules>>,
     /// The teams with which other teams share objects.
     pub(crate) shares: Arc<[(String, Arc<Allowance>)]>,
-    /// What [`Self::applications`] use besides their own objects. The policy does not know that, and leaves it empty.
+    /// What [`Self::applications`] use besides their own objects. The policy does not know that, and leaves
+    /// it empty.
     pub bindings: Arc<[Binding]>,
 }
 

@@ -82,7 +82,8 @@ pub struct Team {
     /// `use,kind=host-mount,name=/srv/shop`, and the objects of other teams, such as
     /// `use,kind=network,team=default,name=proxy`. The team `default` has all access to the host.
     pub allow: Vec<Grant>,
-    /// The limits that differ from the defaults: `tasks`, `objects`, `networks`, `secret-bytes` or `connections`.
+    /// The limits that differ from the defaults: `tasks`, `objects`, `networks`, `secret-bytes` or
+    /// `connections`.
     #[schemars(with = "BTreeMap<String, u64>")]
     pub limits: BTreeMap<Limit, u64>,
 }

@@ -1,4 +1,5 @@
-//! What the containers and services of a team may use besides the team's own objects, and how much it may have.
+//! What the containers and services of a team may use besides the team's own objects, and how much it may
+//! have.
 
 use crate::record::Team;
 use crate::rules::{Roles, Rules};
@@ -28,7 +29,8 @@ impl Allowance {
     }
 }
 
-/// The limits of one team. They keep a team from exhausting a manager or a node, and are far above ordinary use.
+/// The limits of one team. They keep a team from exhausting a manager or a node, and are far above ordinary
+/// use.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits<'t> {
     /// The name of the team.
@@ -65,8 +67,8 @@ impl Limits<'_> {
         own.copied().or((self.team != DEFAULT_TEAM).then_some(default))
     }
 
-    /// Checks that the team may have `wanted` of something, which `noun` names in the plural. `wanted` is called only
-    /// if there is a limit.
+    /// Checks that the team may have `wanted` of something, which `noun` names in the plural. `wanted` is
+    /// called only if there is a limit.
     ///
     /// # Errors
     ///
@@ -81,7 +83,8 @@ impl Limits<'_> {
         }
     }
 
-    /// Checks that the team may have one more object. `existing` has the labels of all teams' objects of that kind.
+    /// Checks that the team may have one more object. `existing` has the labels of all teams' objects of that
+    /// kind.
     ///
     /// # Errors
     ///

@@ -97,8 +97,8 @@ impl Constraints {
         self.0.iter().any(|constraint| constraint.equal && matches!(constraint.key, Key::Id | Key::Hostname))
     }
 
-    /// Returns whether the managers control everything that is compared. A worker can report any address, platform
-    /// and engine label.
+    /// Returns whether the managers control everything that is compared. A worker can report any address,
+    /// platform and engine label.
     pub fn are_trusted(&self) -> bool {
         self.0.iter().all(|it| matches!(it.key, Key::Id | Key::Hostname | Key::Role | Key::Label(_)))
     }

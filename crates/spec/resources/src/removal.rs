@@ -202,8 +202,8 @@ pub struct NodeCleanupResult {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RemovalRequest {
-    /// The team whose volumes are meant, if nothing else is left of the application. The default is that of the
-    /// user's grant.
+    /// The team whose volumes are meant, if nothing else is left of the application. The default is that of
+    /// the user's grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
     /// The keys of the services to remove, which must not be empty. Without it, the whole application is

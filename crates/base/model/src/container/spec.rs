@@ -124,7 +124,8 @@ impl Spec {
         namespaces.into_iter().flatten().chain(self.volumes_from.iter().map(|from| &from.container))
     }
 
-    /// Returns whether a container that shares this one's namespaces or volumes could reach the host through it.
+    /// Returns whether a container that shares this one's namespaces or volumes could reach the host through
+    /// it.
     pub fn has_host_access(&self) -> bool {
         self.security.privileged
             || !self.security.cap_add.is_empty()

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use std::cell::Cell;
 use std::fmt::Display;
 
-/// Limits the total size of the values that template executions produce. The daemon runs untrusted templates, and
-/// even a short template can exhaust resources by repeatedly doubling a string or nesting loops.
+/// Limits the total size of the values that template executions produce. The daemon runs untrusted templates,
+/// and even a short template can exhaust resources by repeatedly doubling a string or nesting loops.
 #[derive(Debug)]
 pub struct Budget {
     mebibytes: usize,

@@ -157,7 +157,8 @@ impl Worker {
         self.agent.shared.applied.send_replace(listed);
     }
 
-    /// Applies the latest assignment's transfers of applications. After an error, the next assignment repeats that.
+    /// Applies the latest assignment's transfers of applications. After an error, the next assignment repeats
+    /// that.
     async fn follow_transfers(&mut self) {
         let entries = self.before.iter().flat_map(|it| it.assignment.rbac.entries.iter());
         let transfers = Vec::from_iter(entries.filter_map(|it| Transfer::from_record(&it.record)).cloned());

@@ -65,8 +65,8 @@ impl Cluster {
         Some(policy)
     }
 
-    /// Returns whether the leader has sent an assignment since the node started. Until then, the policy is the one on
-    /// disk, which may lack the last changes before a crash.
+    /// Returns whether the leader has sent an assignment since the node started. Until then, the policy is
+    /// the one on disk, which may lack the last changes before a crash.
     pub fn is_policy_confirmed(&self) -> bool {
         self.inside()
             .is_ok_and(|node| node.agent().assignment().borrow().as_ref().is_some_and(|it| it.index > 0))

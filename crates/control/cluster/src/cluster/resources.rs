@@ -79,8 +79,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Fails if [`gantry_planner::application::transfer::plan`] rejects that, this node is not a manager, or there is
-    /// no leader.
+    /// Fails if [`gantry_planner::application::transfer::plan`] rejects that, this node is not a manager, or
+    /// there is no leader.
     pub async fn transfer_application(&self, application: String, team: String) -> Result<()> {
         self.write(Request::Transfer { application, team }).await.map(drop)
     }

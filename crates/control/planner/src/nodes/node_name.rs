@@ -1,7 +1,7 @@
 //! Gives each node a name that no other node has.
 //!
-//! Constraints such as `node.hostname==db1` decide which node gets a task and its secrets, and a node reports its own
-//! hostname. A worker therefore chooses its name only once, when it joins.
+//! Constraints such as `node.hostname==db1` decide which node gets a task and its secrets, and a node reports
+//! its own hostname. A worker therefore chooses its name only once, when it joins.
 
 use crate::state::State;
 use gantry_model::id::NodeId;
@@ -28,8 +28,8 @@ pub fn choose(state: &State, node: &Node, hostname: &str) -> String {
     free.map_or_else(|| format!("{wanted}-{id}"), str::to_owned)
 }
 
-/// Returns the node other than `own` that has this name. Constraints ignore case, so this does too. A node that has
-/// left holds no name, so that its machine can join again.
+/// Returns the node other than `own` that has this name. Constraints ignore case, so this does too. A node
+/// that has left holds no name, so that its machine can join again.
 pub(crate) fn holder<'s>(state: &'s State, own: &NodeId, name: &str) -> Option<&'s Node> {
     let mut others =
         state.nodes().iter().map(AsRef::as_ref).filter(|it: &&Node| it.id != *own && !has_left(it));

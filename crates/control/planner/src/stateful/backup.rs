@@ -165,8 +165,8 @@ pub(crate) fn records<'s>(state: &'s State, service: &Service) -> BTreeMap<Strin
     names.filter_map(with_record).filter(|(_, record)| !record.provisional).collect()
 }
 
-/// Describes the data that a service writes to and that no record of a local volume stands for, except for the
-/// host paths that `has_path` accepts.
+/// Describes the data that a service writes to and that no record of a local volume stands for, except for
+/// the host paths that `has_path` accepts.
 pub(crate) fn unrecorded(service: &Service, has_path: impl Fn(&str) -> bool) -> impl Iterator<Item = String> {
     let mounts = service.spec.task_template.mounts().iter().filter(|it| it.is_writable_data());
     mounts.filter_map(move |mount| match mount.r#type.as_str() {
@@ -342,8 +342,8 @@ pub fn after_recovery(state: &State, now: Timestamp) -> Vec<Change> {
     histories.chain(configs).map(|resource| Change::force(resource.into())).collect()
 }
 
-/// Returns a hash of the services' latest backups and restores. A recovery trusts only the backups that the state lists,
-/// so the state is backed up again whenever this changes.
+/// Returns a hash of the services' latest backups and restores. A recovery trusts only the backups that the
+/// state lists, so the state is backed up again whenever this changes.
 pub fn latest_backups_hash(state: &State) -> String {
     let all = state.resources().all::<BackupHistory>();
     let latest = all.flat_map(|it| {

@@ -84,7 +84,8 @@ pub fn status(state: &State, name: &str) -> ApplicationStatus {
     state.resources().get::<Application>(name).map(|it| it.status.clone()).unwrap_or_default()
 }
 
-/// Returns the labels that say which team an application, a stack or a Git repository of this name belongs to.
+/// Returns the labels that say which team an application, a stack or a Git repository of this name belongs
+/// to.
 pub fn owner_labels<'s>(state: &'s State, name: &'s str) -> Option<&'s BTreeMap<String, String>> {
     let stored = |kind| Some(&state.resources().raw(&ResourceKey::new(kind, name))?.metadata.labels);
     let of_service = services(state, name).next().map(|service| &service.spec.labels);

@@ -21,7 +21,7 @@ impl World {
     }
 }
 
-fn of(team: &str) -> Labels {
+fn labels(team: &str) -> Labels {
     [("gantry.team".to_owned(), team.to_owned())].into()
 }
 
@@ -74,12 +74,13 @@ fn networks_and_the_bytes_of_secrets_and_configs_are_counted_by_team() {
     let data = |name: &str, team| DataSpec {
         name: name.into(),
         data: "bWFya2Vy".into(),
-        labels: of(team),
+        labels: labels(team),
         ..DataSpec::default()
     };
     let config = Config { id: ConfigId::parse("c").unwrap(), spec: data("first", "a"), ..Config::default() };
     world.apply(&[Change::create(Object::Config(Box::new(config)))]);
-    let network = |team| NetworkSpec { name: "second".into(), labels: of(team), ..NetworkSpec::default() };
+    let network =
+        |team| NetworkSpec { name: "second".into(), labels: labels(team), ..NetworkSpec::default() };
     world.create_network("first", network("a"));
     for (team, fits) in [("a", false), ("b", true)] {
         assert_eq!(validate::secret_spec(&world.state, data("second", team), None).is_ok(), fits);

@@ -68,7 +68,12 @@ impl Containers {
         endpoints::check_shared(&spec)?;
         let image = request.image_id.as_ref().unwrap_or(&spec.image);
         let image = self.image_for(image, request.platform.as_deref())?;
-        self.context.check_image_team(&spec.program.labels, &spec.image, &image.id, &image.program.labels)?;
+        self.context.teams.check_image(
+            &spec.program.labels,
+            &spec.image,
+            &image.id,
+            &image.program.labels,
+        )?;
         self.check_references(&mut spec)?;
         spec.program = merge::merge(spec.program, &image.program)?;
         let mut warnings: Vec<String> = image.warning.into_iter().collect();

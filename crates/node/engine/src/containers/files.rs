@@ -60,13 +60,13 @@ impl Containers {
         Ok(())
     }
 
-    /// Checks that `files` fit into the limit of their team, and records their size in `dir`. The record is the length
-    /// of a sparse file named after the team, so it lasts exactly as long as the files do.
+    /// Checks that `files` fit into the limit of their team, and records their size in `dir`. The record is
+    /// the length of a sparse file named after the team, so it lasts exactly as long as the files do.
     fn charge_files(&self, dir: &Path, team: &str, files: &[InjectedFile]) -> Result<()> {
         let (parent, name) = (self.context.config.run_dir.join("f"), format!("team={team}"));
         let pages = files.iter().map(|file| (file.data.len() as u64).div_ceil(PAGE_SIZE).max(1));
         let size = pages.sum::<u64>() * PAGE_SIZE;
-        if let Some(most) = self.context.teams.get().and_then(|teams| teams.file_limit(team)) {
+        if let Some(most) = self.context.teams.0.get().and_then(|teams| teams.file_limit(team)) {
             let others = std::fs::read_dir(&parent).map_err(io("read directory", &parent))?.flatten();
             let used: u64 = others.filter_map(|it| Some(it.path().join(&name).metadata().ok()?.len())).sum();
             if used + size > most {

@@ -1,16 +1,9 @@
 //! Merges the user's configuration with the image's, following Docker's rules.
 
 use crate::error::{Result, parameter};
+use crate::request::is_own_label;
 use gantry_model::container::{HealthCheck, ProcessConfig, clean_path};
 use gantry_model::team::TEAM_LABEL;
-
-/// Returns whether `key` is one of the reserved labels that name a container's owning task, run or function.
-/// The daemon acts on these labels, so they are never inherited from images.
-pub fn is_own_label(key: &str) -> bool {
-    key.starts_with("com.docker.swarm.")
-        || key.starts_with("gantry.task.")
-        || matches!(key, "gantry.run" | "gantry.function.host")
-}
 
 /// Fills unset fields of `user` from `image` and validates the result.
 pub(crate) fn merge(mut user: ProcessConfig, image: &ProcessConfig) -> Result<ProcessConfig> {

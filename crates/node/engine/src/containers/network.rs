@@ -150,7 +150,7 @@ impl Containers {
         if record.is_transient() || matches!(network.name.as_str(), "bridge" | "host" | "none") {
             return Ok(());
         }
-        self.context.check_team(&record.spec.program.labels, "network", &network.name, &network.labels)
+        self.context.teams.check(&record.spec.program.labels, "network", &network.name, &network.labels)
     }
 
     /// Returns the container's extra /etc/hosts entries, expanding `host-gateway` to the configured

@@ -49,14 +49,14 @@ impl Containers {
         for name in spec.joined_containers() {
             let Ok(other) = self.index.find(name) else { continue };
             let record = other.record();
-            self.context.check_team(&own, "container", &record.name, &record.spec.program.labels)?;
+            self.context.teams.check(&own, "container", &record.name, &record.spec.program.labels)?;
             if own.contains_key(CONFINED_LABEL) && record.spec.has_host_access() {
                 return Err(Conflict::HasHostAccess(record.name.clone()).into());
             }
         }
         for link in &spec.links {
             if let Ok(other) = self.index.find(&link.container) {
-                self.context.check_team(
+                self.context.teams.check(
                     &own,
                     "container",
                     &link.container,
@@ -68,7 +68,7 @@ impl Containers {
             if let MountSource::Image { name, id, .. } = &mut mount.source {
                 let reference = id.map_or_else(|| name.clone(), |id| id.to_string());
                 let image = self.image_for(&reference, None).map_err(rejected)?;
-                self.context.check_image_team(&own, name, &image.id, &image.program.labels)?;
+                self.context.teams.check_image(&own, name, &image.id, &image.program.labels)?;
                 *id = Some(image.id);
             }
         }

@@ -46,7 +46,7 @@ impl Volumes {
                 VolumeRequest { name: Some(name.clone()), driver, options, ..Default::default() };
             self.check(&mut request)?;
             let Some(known) = self.known(name) else { continue };
-            self.inner.context.check_team(labels, "volume", name, &known.labels)?;
+            self.inner.context.teams.check(labels, "volume", name, &known.labels)?;
             check_agrees(&known, &request)?;
         }
         Ok(())

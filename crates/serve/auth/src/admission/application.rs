@@ -22,11 +22,13 @@ pub fn check_team(principal: &Principal, state: &State, name: &str, team: &str) 
     other.map_or(Ok(()), |labels| Err(principal.name_in_use("application", name, labels)))
 }
 
-/// Checks that after a transfer, which turns `before` into `after`, every service may still use all that it does.
+/// Checks that after a transfer, which turns `before` into `after`, every service may still use all that it
+/// does.
 ///
 /// # Errors
 ///
-/// Returns 403 with everything that has to be shared or allowed first, or 409 for a hostname that the former team has too.
+/// Returns 403 with everything that has to be shared or allowed first, or 409 for a hostname that the former
+/// team has too.
 pub fn check_transfer(
     authorizer: &Authorizer,
     principal: &Principal,

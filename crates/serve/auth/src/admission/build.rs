@@ -142,7 +142,8 @@ impl AdmittedBuild {
     pub fn image(&self, built: &Arc<BuiltImage>, names: &[Reference]) -> Result<Arc<BuiltImage>, Error> {
         let found = crate::lookup::image_labels(&built.config);
         let labels = self.decide(|principal| {
-            // The request chooses the team and the labels that grants select, not the Dockerfile or a base image.
+            // The request chooses the team and the labels that grants select, not the Dockerfile or a base
+            // image.
             let (keys, mut labels) = (principal.permissions.deciding_keys(), found.clone());
             labels.retain(|key, _| key != TEAM_LABEL && !keys.contains(key.as_str()));
             let requested = built.request.options.labels.iter();

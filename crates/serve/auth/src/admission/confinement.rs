@@ -1,7 +1,7 @@
 //! Confines previews and templates to their own application.
 //!
-//! [`Confinement::allows`] answers for host access and for references, wherever [`super::Admission`] asks the team.
-//! This module has the settings that need no permission, but would still reach outside an application.
+//! [`Confinement::allows`] answers for host access and for references, wherever [`super::Admission`] asks the
+//! team. This module has the settings that need no permission, but would still reach outside an application.
 
 use crate::Principal;
 use crate::resource::kind_of_data;

@@ -185,8 +185,8 @@ impl Admission<'_> {
     ///
     /// # Errors
     ///
-    /// Returns 403 if the driver is a plugin that may not be used, or if an option is not known to be safe and
-    /// host network access for `log-driver` is missing.
+    /// Returns 403 if the driver is a plugin that may not be used, or if an option is not known to be safe
+    /// and host network access for `log-driver` is missing.
     pub fn log(&self, log: &Log) -> Result<(), ApiError> {
         if !log.driver.is_empty() && !gantry_engine::log_drivers().contains(&log.driver.as_str()) {
             self.part(Kind::Plugin, &log.driver)?;

@@ -33,7 +33,8 @@ fn tcp_names(options: &ServiceRoutes) -> impl Iterator<Item = String> {
     options.tcp.iter().flat_map(|route| &route.names).map(|name| name.to_ascii_lowercase())
 }
 
-/// Returns the hostnames in labels that have a mistake. They stay with their service while it is being corrected.
+/// Returns the hostnames in labels that have a mistake. They stay with their service while it is being
+/// corrected.
 fn mentioned_hosts(spec: &ServiceSpec, options: &ServiceRoutes) -> Vec<String> {
     let labels = all_labels(spec).filter(|_| !options.warnings.is_empty());
     let lists = labels.flat_map(|(key, value)| match key.to_ascii_lowercase() {
@@ -81,9 +82,9 @@ fn has(options: &ServiceRoutes, host: &str) -> bool {
 ///
 /// # Errors
 ///
-/// Returns 409 if they overlap with a service of a team that does not share them. Returns 403 if they overlap with a
-/// service that the principal may not update, or if it may not use a wildcard hostname or have the proxy call an
-/// external URL.
+/// Returns 409 if they overlap with a service of a team that does not share them. Returns 403 if they overlap
+/// with a service that the principal may not update, or if it may not use a wildcard hostname or have the
+/// proxy call an external URL.
 pub(super) fn admit(
     host: Admission<'_>,
     state: &State,

@@ -15,7 +15,8 @@ pub(super) struct Defaults<'n> {
     pub hides_cgroups: bool,
 }
 
-/// The facts that the admission of a service needs besides the cluster state. With them, it is a pure function.
+/// The facts that the admission of a service needs besides the cluster state. With them, it is a pure
+/// function.
 pub(super) trait LocalNode: Sync {
     fn defaults(&self) -> Defaults<'_>;
 

@@ -177,8 +177,8 @@ fn admit_backups(
     }
 }
 
-/// Checks permissions for the service and container labels that the managers act on, such as the scheduler and
-/// job labels.
+/// Checks permissions for the service and container labels that the managers act on, such as the scheduler
+/// and job labels.
 fn admit_directives(
     host: Admission<'_>,
     state: &State,
@@ -190,8 +190,9 @@ fn admit_directives(
         principal.require_all()?;
     }
     let settings = settings(spec)?;
-    // The pattern is exhaustive, so that a new group of settings does not compile until it is classified. The images of
-    // plans are checked with the template, and the scheduler ignores the affinity rules that name another team.
+    // The pattern is exhaustive, so that a new group of settings does not compile until it is classified. The
+    // images of plans are checked with the template, and the scheduler ignores the affinity rules that name
+    // another team.
     let ServiceSettings { job: _, autoscaling: _, function: _, stateful: _, plans: _, affinity: _ } =
         &settings;
     for followed in settings.valid_job().iter().flat_map(|job| &job.after) {

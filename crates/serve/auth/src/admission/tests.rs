@@ -42,7 +42,8 @@ impl LocalNode for EmptyNode {
     }
 }
 
-/// Three nodes, the administrator `admin`, and the teams `shop` and `evil`, each with a deployer of the same name.
+/// Three nodes, the administrator `admin`, and the teams `shop` and `evil`, each with a deployer of the same
+/// name.
 struct Cluster {
     state: State,
     planner: Planner,

@@ -1,5 +1,5 @@
-//! Admission control for volumes. A volume is local to a node and is created on first use, so the engine on that node
-//! makes the final check of its team.
+//! Admission control for volumes. A volume is local to a node and is created on first use, so the engine on
+//! that node makes the final check of its team.
 
 use super::Admission;
 use super::container::check_labels;

@@ -36,7 +36,11 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
         return Err(ValidationError::NameConflict { kind: "network", name: wanted.name });
     }
     let existing = state.networks().iter().map(|it| &it.network.spec.labels);
-    crate::team::limits::of(state, &wanted.labels).check_another(Limit::Networks, "networks", existing)?;
+    crate::team::limits::of_team(state, &wanted.labels).check_another(
+        Limit::Networks,
+        "networks",
+        existing,
+    )?;
     if wanted.config_only {
         return spec(
             "a configuration-only network is local to a node and cannot have swarm scope. Omit --scope \

@@ -14,8 +14,8 @@ const MAX_NAME_LEN: usize = 64;
 /// # Errors
 ///
 /// Returns [`ValidationError::OutOfSequence`] if `read` is stale, and [`ValidationError::Precondition`] if
-/// the update would demote the last manager. Also fails if the disk size in a label is invalid, or if a new name is
-/// invalid or taken.
+/// the update would demote the last manager. Also fails if the disk size in a label is invalid, or if a new
+/// name is invalid or taken.
 pub fn node_update(
     state: &State,
     node: &Node,

@@ -18,7 +18,7 @@ impl From<LimitExceeded> for ValidationError {
 }
 
 /// Returns the limits of the team of the object with these labels.
-pub fn of<'a>(state: &'a State, labels: &'a Labels) -> Limits<'a> {
+pub fn of_team<'a>(state: &'a State, labels: &'a Labels) -> Limits<'a> {
     let team = team_of(labels);
     Limits { team, record: super::record(state, team) }
 }
@@ -26,7 +26,7 @@ pub fn of<'a>(state: &'a State, labels: &'a Labels) -> Limits<'a> {
 /// Checks a new resource.
 pub fn check_resource(state: &State, kind: &str, labels: &Labels) -> Result<(), LimitExceeded> {
     let existing = state.resources().of_kind(kind).iter().map(|it| &it.raw.metadata.labels);
-    of(state, labels).check_another(Limit::Objects, &format!("resources of the kind {kind}"), existing)
+    of_team(state, labels).check_another(Limit::Objects, &format!("resources of the kind {kind}"), existing)
 }
 
 /// Checks a new secret or config. `existing` are those of the same kind, which `noun` names in the plural.
@@ -36,7 +36,7 @@ pub fn check_data<'s>(
     wanted: &DataSpec,
     existing: impl Iterator<Item = &'s DataSpec>,
 ) -> Result<(), LimitExceeded> {
-    let limits = of(state, &wanted.labels);
+    let limits = of_team(state, &wanted.labels);
     limits.check_another(Limit::Objects, noun, existing.map(|it| &it.labels))?;
     limits.check(Limit::SecretBytes, "bytes of secrets and configs", || {
         let all = state.secrets().iter().map(|it| &it.spec).chain(state.configs().iter().map(|it| &it.spec));
@@ -52,7 +52,7 @@ pub fn check_service(
     settings: &ServiceSettings,
     existing: Option<&Service>,
 ) -> Result<(), LimitExceeded> {
-    let limits = of(state, &wanted.labels);
+    let limits = of_team(state, &wanted.labels);
     if existing.is_none() {
         limits.check_another(
             Limit::Objects,
@@ -72,8 +72,8 @@ pub fn check_service(
     })
 }
 
-/// Returns how many tasks a service can have without another write. One task on every node counts as one, because
-/// that grows with the cluster.
+/// Returns how many tasks a service can have without another write. One task on every node counts as one,
+/// because that grows with the cluster.
 fn most_tasks(spec: &ServiceSpec, settings: &ServiceSettings) -> u64 {
     if let Some(job) = settings.valid_job() {
         let runs = if job.overlap == Overlap::Allow { MAX_OPEN_RUNS } else { 1 };

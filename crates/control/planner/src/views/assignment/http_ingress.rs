@@ -26,7 +26,8 @@ pub type HttpIngressServices = BTreeMap<String, Shared<HttpIngressService>>;
 /// Returns the cluster's ingress configuration, or `None` if it has none.
 ///
 /// A stored configuration that does not parse may have restricted access. It is replaced by one with an
-/// undefined default middleware, for which the reverse proxies disable all HTTP routes, and which only managers get.
+/// undefined default middleware, for which the reverse proxies disable all HTTP routes, and which only
+/// managers get.
 pub fn ingress_config(state: &State) -> Option<Shared<IngressConfig>> {
     let config =
         match state.resources().of_kind(IngressConfig::KIND).get(DEFAULT_NAME)?.typed::<IngressConfig>() {

@@ -155,8 +155,8 @@ impl Claimant<'_> {
     }
 }
 
-/// Returns whether a network has everything that `wanted` asks for. One that is not attachable will do, because
-/// that default differs between Compose and stacks.
+/// Returns whether a network has everything that `wanted` asks for. One that is not attachable will do,
+/// because that default differs between Compose and stacks.
 fn has_settings(stored: &NetworkSpec, wanted: &NetworkSpec) -> bool {
     let has_subnet = |subnet: &str| stored.ipam.config.iter().any(|it| it.subnet == subnet);
     (wanted.driver.is_empty() || stored.driver == wanted.driver)

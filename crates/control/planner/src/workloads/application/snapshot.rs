@@ -321,8 +321,8 @@ pub fn reset(state: &State) -> Vec<Change> {
     state.resources().all::<Application>().filter_map(end).collect()
 }
 
-/// Returns the IDs of the snapshots that the next one displaces. Failed attempts never displace the data of the
-/// last release that worked, and an earlier application with this name keeps its own.
+/// Returns the IDs of the snapshots that the next one displaces. Failed attempts never displace the data of
+/// the last release that worked, and an earlier application with this name keeps its own.
 pub(super) fn expired(state: &State, name: &str) -> Vec<String> {
     let succeeded =
         releases(state, name).into_iter().rev().filter(|it| it.status.state == ReleaseState::Succeeded);

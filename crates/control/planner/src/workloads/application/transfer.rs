@@ -1,7 +1,7 @@
 //! Gives an application to another team.
 //!
-//! One batch changes the team of all its cluster objects, and stores a [`Transfer`], by which the nodes change that
-//! of its containers, volumes and images. Its tasks keep running.
+//! One batch changes the team of all its cluster objects, and stores a [`Transfer`], by which the nodes
+//! change that of its containers, volumes and images. Its tasks keep running.
 
 use super::removal::volume_mounts;
 use crate::change::Change;
@@ -31,13 +31,13 @@ use std::sync::Arc;
 
 /// Returns the record of a transfer to the team `to`, and the changes that carry it out.
 ///
-/// This does not check the new team's access to the host, or references to cluster objects. Admission does, on the
-/// resulting state.
+/// This does not check the new team's access to the host, or references to cluster objects. Admission does,
+/// on the resulting state.
 ///
 /// # Errors
 ///
-/// Fails if the application does not exist, has that team already, is being changed, shares a volume with its former
-/// team, or does not fit into the quota or the limits of its new one.
+/// Fails if the application does not exist, has that team already, is being changed, shares a volume with its
+/// former team, or does not fit into the quota or the limits of its new one.
 pub fn plan(
     state: &State,
     name: &str,
@@ -90,8 +90,8 @@ fn record(transfer: Transfer) -> Change {
     Change::create(Object::Rbac(Box::new(Entry { key, version: 0, created_at, record: transfer.into() })))
 }
 
-/// Returns the changes to a `restored` state that make the nodes undo the transfers that only the `present` one
-/// has, and the names of the applications that thereby return to their teams.
+/// Returns the changes to a `restored` state that make the nodes undo the transfers that only the `present`
+/// one has, and the names of the applications that thereby return to their teams.
 pub fn undo(restored: &State, present: &State, now: Timestamp) -> (Vec<Change>, BTreeSet<String>) {
     let all = Vec::from_iter(transfers(present));
     let lost = all.get(transfers(restored).count()..).unwrap_or_default();
@@ -181,7 +181,8 @@ fn shared_volume(state: &State, transfer: &Transfer) -> Option<String> {
     })
 }
 
-/// Returns the IDs of the images that the application can run, except those that the rest of its team runs too.
+/// Returns the IDs of the images that the application can run, except those that the rest of its team runs
+/// too.
 fn images(state: &State, name: &str, team: &str) -> BTreeSet<String> {
     let id = |spec: &ServiceSpec| Some(spec.task_template.container_spec.as_ref()?.image_id.clone());
     let releases = super::releases(state, name);

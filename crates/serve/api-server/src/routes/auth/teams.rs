@@ -1,4 +1,5 @@
-//! Endpoints for teams. The team `default` always exists, but is stored only once something is shared with it.
+//! Endpoints for teams. The team `default` always exists, but is stored only once something is shared with
+//! it.
 
 use super::records::{self, ApiRecord, audit_result, current, edit};
 use crate::daemon::Shared;

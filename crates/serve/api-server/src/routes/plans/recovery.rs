@@ -96,7 +96,8 @@ async fn latest_state(
     })
 }
 
-/// Returns the backups of each service that has a repository and whose name `is_wanted` accepts, by that name.
+/// Returns the backups of each service that has a repository and whose name `is_wanted` accepts, by that
+/// name.
 async fn list_repositories(
     state: &State,
     destination: &BackupConfig,

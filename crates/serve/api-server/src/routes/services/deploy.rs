@@ -321,9 +321,9 @@ impl<'a> Admission<'a> {
         Ok(DeployResponse { generation, release, ..self.response })
     }
 
-    /// Puts all objects of a request into one team: the one that it names, or else that of the principal's grant.
-    /// What a client sends never gets its team from an existing application, which another team may have created to
-    /// receive it.
+    /// Puts all objects of a request into one team: the one that it names, or else that of the principal's
+    /// grant. What a client sends never gets its team from an existing application, which another team may
+    /// have created to receive it.
     fn choose_team(&mut self, request: &mut DeployRequest) -> Result<(), ApiError> {
         let Self { principal, name, before, .. } = *self;
         let verb = if request.release_source.is_some() { Verb::Update } else { Verb::Operate };

@@ -80,8 +80,8 @@ impl Objects<'_> {
         Ok(claims)
     }
 
-    /// Returns `labels` with the application's team, even if that is the default one, so that no other grant of the
-    /// principal applies.
+    /// Returns `labels` with the application's team, even if that is the default one, so that no other grant
+    /// of the principal applies.
     fn in_team(&self, mut labels: Labels) -> Labels {
         labels.insert(TEAM_LABEL.to_owned(), self.claimant.team.to_owned());
         labels

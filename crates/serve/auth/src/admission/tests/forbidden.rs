@@ -10,8 +10,8 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Who is refused: `m` a member of a new team, and an administrator who deploys `b` a branch, `f` a fork or `t` a
-/// template. Then the Compose keys, and the same setting as a path in the spec and a value.
+/// Who is refused: `m` a member of a new team, and an administrator who deploys `b` a branch, `f` a fork or
+/// `t` a template. Then the Compose keys, and the same setting as a path in the spec and a value.
 const SETTINGS: &str = r#"
      | environment: [A=1]                     | C/Env                      ["A=1"]
 mbft | privileged: true                       | H/Privileged               true

@@ -1,8 +1,8 @@
-//! A member of the team `shop` and an administrator do the same random work in two clusters. In one of them, the team
-//! `evil` works too, with the same names, hostnames and ports.
+//! A member of the team `shop` and an administrator do the same random work in two clusters. In one of them,
+//! the team `evil` works too, with the same names, hostnames and ports.
 //!
-//! A write that is refused there because its name is in use is left out of the other cluster. All others must have the
-//! same result in both, and leave the same tasks with the same data, peers and routes.
+//! A write that is refused there because its name is in use is left out of the other cluster. All others must
+//! have the same result in both, and leave the same tasks with the same data, peers and routes.
 
 use super::Cluster;
 use gantry_http_server::ApiError;
@@ -114,8 +114,8 @@ fn is_name_in_use(state: &State, write: &Write, error: &ApiError) -> bool {
         || matches!(write, Write::Service(spec) if is_taken(spec))
 }
 
-/// Describes the running tasks of each service outside the team `evil`, what they can read and reach, and who else has
-/// a route for their hostnames.
+/// Describes the running tasks of each service outside the team `evil`, what they can read and reach, and who
+/// else has a route for their hostnames.
 fn observe(state: &State) -> BTreeMap<String, Value> {
     let routed = http_ingress_services(state);
     let named = NamedMiddlewares::from_services(routed.iter().map(|it| &**it));
