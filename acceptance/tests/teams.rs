@@ -119,13 +119,13 @@ fn shares(nodes: &Nodes) {
     let memory =
         docker.get("nodes/node1").expect("the node")["Description"]["Resources"]["MemoryBytes"].as_i64();
     let quarter = memory.expect("its memory") / 4;
-    nodes.cli(1).ok("quota create large --weight 3");
     // Queue both services before any capacity is available.
     for owner in ["small", "large"] {
         let flags = format!("--replicas 4 --reserve-memory {quarter} --constraint node.labels.pool==open");
         nodes.cli(1).ok(&format!("team create {owner}"));
         docker.ok(&create(owner, &format!("--label gantry.team={owner} {flags}")));
     }
+    nodes.cli(1).ok("quota create large --weight 3");
     docker.ok("node update --label-add pool=open node1");
     shows(nodes, "service ls --format {{.Name}}={{.Replicas}}", &["large=3/4", "small=1/4"]);
     shows(nodes, "quota ls --format {{.Name}}={{.Share}},{{.Waiting}}", &["large=25%,1", "small=8%,3"]);

@@ -21,6 +21,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a team at its limits on a node harms only itself", limits),
     full("no container joins an application's network that is not attachable", not_attachable),
     full("a grant on one application covers its bindings, alerts and charts", one_application),
+    full("an application's images and volumes are its own, whoever deploys it", several_applications),
     full("an application is transferred with all that it owns, also on a node that is down", transfer),
     full("random work of one team changes nothing for the others but which names are free", noninterference),
 ];
@@ -355,6 +356,40 @@ fn one_application(site: &Fixture) {
     });
     has(&chart("foreign").expect_err("a refusal"), &["read,kind=container"]);
     has(&own.get("gantry/history").expect_err("a refusal"), &["read,kind=system"]);
+}
+
+fn several_applications(site: &Fixture) {
+    let (root, whole, other) = (site.cli(1), member(site, "whole"), member(site, "other"));
+    let grants = "deployer,team=whole,application=first deployer,team=whole,application=second";
+    let both = root.at(site.socket("both", grants).socket());
+    let file = |name: &str, version: u8| {
+        let node = format!("deploy: {{placement: {{constraints: [node.hostname=={}]}}}}", site.hostname(1));
+        up(site, &format!(
+            "{{name: {name}, volumes: {{data: {{}}}}, services: {{db: {{image: 'IMAGE', volumes: ['data:/data', /cache], {node}}},
+              web: {{build: {{context: ., dockerfile_inline: \"FROM IMAGE\\nENV V={version}\"}}, {node}}}}}}}"
+        )) + " --build"
+    };
+    both.ok(&file("first", 1));
+    both.ok(&file("second", 1));
+    let database = || root.ok("ps -q --filter name=second_db");
+    let before = database();
+    for (client, version) in [(&whole, 2), (&both, 3)] {
+        client.ok(&file("second", version));
+        assert_eq!(database(), before, "an unchanged service is restarted");
+    }
+    root.ok("team transfer first other");
+    assert!(other.ok("volume ls -q").lines().all(|name| name.starts_with("first_")));
+    has(
+        &other.fails(&format!("run --rm -v second_data:/d {IMAGE}")).err,
+        &["team update other --allow-add use,kind=volume"],
+    );
+    other.ok(&file("first", 2));
+
+    root.ok("quota create whole");
+    has(&root.fails("quota create hole").err, &["team create hole"]);
+    assert_eq!([&whole, &other].map(|it| it.ok("quota ls -q").contains("whole")), [true, false]);
+    other.fails("quota inspect whole");
+    assert_eq!(other.ok("resource ls -q quota"), "");
 }
 
 fn transfer(site: &Fixture) {

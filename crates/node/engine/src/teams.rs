@@ -32,11 +32,9 @@ impl Teams {
     /// Fails unless an object with the labels `own` may use an image. One that was pulled or loaded has no
     /// team.
     pub fn check_image(&self, own: &Labels, name: &str, id: &ImageId, labels: &Labels) -> Result<()> {
-        if !labels.contains_key(TEAM_LABEL) {
-            return Ok(());
-        }
         let current = self.0.get().map(|teams| teams.image_labels(id, labels.clone()));
-        self.check(own, "image", name, current.as_ref().unwrap_or(labels))
+        let labels = current.as_ref().unwrap_or(labels);
+        if labels.contains_key(TEAM_LABEL) { self.check(own, "image", name, labels) } else { Ok(()) }
     }
 
     /// Fails unless an object with the labels `own` may use the one with the labels `other`.

@@ -27,6 +27,7 @@ use crate::Principal;
 use crate::resource::{Resource, kind_of_data};
 use gantry_http_server::ApiError;
 use gantry_model::secret::DataSpec;
+use gantry_model::service::LABEL_STACK;
 use gantry_model::team::{TEAM_LABEL, team_of};
 use gantry_rbac::{Kind, Labels, Limit, Operation, Verb};
 use http::StatusCode;
@@ -144,6 +145,11 @@ impl<'a> Admission<'a> {
     /// selects.
     fn claim(&self, kind: Kind, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
         labels.insert(TEAM_LABEL.to_owned(), self.team().to_owned());
+        // Among several grants on applications, only that on this object's own counts.
+        let granted = self.principal.permissions.applications();
+        if let Some(application) = self.labels.get(LABEL_STACK).filter(|it| granted.contains(it.as_str())) {
+            labels.entry(LABEL_STACK.to_owned()).or_insert_with(|| application.clone());
+        }
         let claimed = self.principal.claim(Verb::Use, kind, name, labels).and_then(|()| {
             confinement::check_operation(self.principal, &Operation::named(Verb::Use, kind, name))
         });

@@ -257,7 +257,8 @@ impl Principal {
             return Err(self.name_in_use(kind.as_str(), name, old));
         }
         set_team(labels, &team);
-        if kind == Kind::Image && self.policy.has_teams() {
+        // Everyone may use an image without the label.
+        if kind == Kind::Image && (self.policy.has_teams() || !self.permissions.applications().is_empty()) {
             labels.insert(TEAM_LABEL.to_owned(), team);
         }
         Ok(())
@@ -340,6 +341,26 @@ impl Principal {
             || operation.to_string(),
             |labels| format!("{},{labels}", Operation::on_all(operation.verb, operation.kind)),
         );
+        let is_foreign = operation.team().is_some_and(|team| self.permissions.are_outside(team));
+        let is_shareable = matches!(
+            operation.kind,
+            Kind::Secret | Kind::Config | Kind::Network | Kind::Volume | Kind::Image
+        );
+        // A grant would not help, because the team needs a share anyway.
+        if is_foreign
+            && is_shareable
+            && matches!(operation.verb, Verb::Read | Verb::Use)
+            && !self.may(&Operation { verb: Verb::Read, ..*operation })
+        {
+            let share = Operation { verb: Verb::Use, ..*operation };
+            return ApiError::denied(format!(
+                "{} may not {deed}: the permission {right} is missing. Choose another name, or have it shared. {} \
+                 can do that: gantry team update {} --allow-add {share},team=OWNER",
+                self.name(),
+                self.administrators(),
+                self.permissions.first_team()
+            ));
+        }
         let mut refusal = self.lacks(deed.trim_end(), &right, self.permissions.scope_refuses(operation));
         if operation.kind.grants_host_access() {
             refusal.message += ". That permission can grant full control of the host";

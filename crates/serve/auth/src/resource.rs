@@ -12,6 +12,7 @@ use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::{job, team};
 use gantry_planner::cluster_volume;
+use gantry_planner::team::Quota;
 use gantry_planner::{State, find, kinds};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::application::LABEL_STACK;
@@ -106,12 +107,22 @@ pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
     if is_setting || spec.name.starts_with("gantry.") { Kind::Setting } else { kind }
 }
 
+/// Returns whether the principal may read the quota and the usage of a team.
+pub fn sees_quota(principal: &Principal, team: &str) -> bool {
+    principal.permissions.reach(Verb::Read, Kind::Setting)
+        && (!principal.permissions.are_outside(team)
+            || principal.may(&Operation::on_all(Verb::Read, Kind::Service)))
+}
+
 /// Returns whether one of Gantry's own resources is visible to the principal.
 pub fn sees_resource(principal: &Principal, kind: &kinds::Kind, metadata: &Metadata) -> bool {
     match kind.rbac {
         // Like alerts, silences can reference any team's services.
         _ if kind.name == <Silence as gantry_resources::Resource>::KIND => {
             principal.may(&Operation::on_all(Verb::Read, Kind::System))
+        }
+        _ if kind.name == <Quota as gantry_resources::Resource>::KIND => {
+            sees_quota(principal, &metadata.name)
         }
         Kind::Setting => principal.permissions.reach(Verb::Read, Kind::Setting),
         Kind::Service => {

@@ -76,6 +76,7 @@ pub struct StatusReport {
     /// Whether this node is a worker, and so reports only its own alerts.
     pub is_worker: bool,
     /// Whether the report covers only the services and containers that the client may read.
+    #[serde(default)]
     pub is_filtered: bool,
 }
 

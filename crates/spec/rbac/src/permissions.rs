@@ -70,7 +70,13 @@ impl Permissions {
             labels.insert(TEAM_LABEL.to_owned(), team.clone());
             is_granted(&Operation { labels: &labels, ..*operation })
         };
+        // An image without a team may have been built anywhere, for an application with any name.
+        let as_anyones = || {
+            let mut labels = operation.labels.clone();
+            labels.remove(LABEL_STACK).is_some() && is_granted(&Operation { labels: &labels, ..*operation })
+        };
         is_granted(operation)
+            || operation.is_shared() && operation.team().is_none() && as_anyones()
             || operation.kind.is_workload()
                 && self.shares.iter().any(|(team, it)| it.covers(operation) && as_own(team))
             || (self.bindings.iter()).any(|it| {
@@ -109,6 +115,12 @@ impl Permissions {
     /// Returns the first team that the client's grants name, or else the default team.
     pub fn first_team(&self) -> &str {
         self.layers().flat_map(|rules| rules.values(TEAM_LABEL)).next().unwrap_or(DEFAULT_TEAM)
+    }
+
+    /// Returns whether the client's grants name teams, but not this one.
+    pub fn are_outside(&self, team: &str) -> bool {
+        let teams = Vec::from_iter(self.layers().flat_map(|rules| rules.values(TEAM_LABEL)));
+        !teams.is_empty() && !teams.contains(&team)
     }
 
     /// Returns the applications that the client's grants name.

@@ -122,6 +122,11 @@ impl Policy {
 
     /// Returns the labels of the image with this ID, with the team that has it now.
     pub fn image_labels(&self, id: &str, mut labels: Labels) -> Labels {
+        // An image that an application has built before there were teams has none until it is transferred.
+        let is_own = |it: &&Transfer| it.images.contains(id) && it.has(&labels);
+        if let Some(first) = self.transfers.iter().find(is_own) {
+            labels.entry(TEAM_LABEL.to_owned()).or_insert_with(|| first.from.clone());
+        }
         if let Some(team) = labels.get_mut(TEAM_LABEL) {
             *team = Transfer::final_team(&self.transfers, team, |it| it.images.contains(id)).to_owned();
         }

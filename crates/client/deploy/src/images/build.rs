@@ -62,6 +62,8 @@ fn options(project: &Project, build: &Build) -> Options {
     };
     let team =
         gantry_compose::application::team(project).map(|it| (gantry_model::team::TEAM_LABEL.to_owned(), it));
+    // Grants on an application select this label.
+    let application = (gantry_model::service::LABEL_STACK.to_owned(), project.name.clone());
     let hosts =
         build.extra_hosts.0.iter().flat_map(|(name, all)| all.iter().map(move |it| format!("{name}={it}")));
     let ulimits =
@@ -79,7 +81,7 @@ fn options(project: &Project, build: &Build) -> Options {
         build_context: build.additional_contexts.iter().map(context).collect(),
         cache_from: build.cache_from.clone(),
         cache_to: build.cache_to.clone(),
-        labels: build.labels.clone().into_iter().chain(team).collect(),
+        labels: build.labels.clone().into_iter().chain(team).chain([application]).collect(),
         network: build.network.clone(),
         no_cache: build.no_cache,
         no_cache_filter: build.no_cache_filter.clone(),

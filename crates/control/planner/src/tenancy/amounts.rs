@@ -42,10 +42,12 @@ impl Resource {
     pub fn missing_limit(self, spec: &TaskSpec) -> Option<String> {
         let limits = spec.resources.limits.as_ref();
         match self {
-            Self::Cpu => limits.is_none_or(|has| has.nano_cpus <= 0).then(|| "--limit-cpu".to_owned()),
-            Self::Memory => {
-                limits.is_none_or(|has| has.memory_bytes <= 0).then(|| "--limit-memory".to_owned())
-            }
+            Self::Cpu => limits
+                .is_none_or(|has| has.nano_cpus <= 0)
+                .then(|| "--limit-cpu, or cpus in a Compose file".to_owned()),
+            Self::Memory => limits
+                .is_none_or(|has| has.memory_bytes <= 0)
+                .then(|| "--limit-memory, or mem_limit in a Compose file".to_owned()),
             Self::Storage => volumes(spec)
                 .find(|mount| size_of(mount).is_none() && is_on_own_disk(mount))
                 .map(|mount| format!("volume-opt=size=SIZE for the volume at {}", mount.target)),

@@ -65,7 +65,7 @@ fn a_refusal_says_which_quota_and_how_much() {
         (owned(replicated("x", 0), "a", 5, 1), "exceeded: cpu limit is 4, but a single task of x requests 5"),
         (
             owned(replicated("x", 1), "a", 1, 0),
-            "limits memory to 8GiB, but service x has no limit; set --limit-memory",
+            "limits memory to 8GiB, but service x has no limit; set --limit-memory, or mem_limit in a Compose file",
         ),
     ] {
         assert_eq!(refusal(&world, spec).trim_start_matches("quota of a "), reason);

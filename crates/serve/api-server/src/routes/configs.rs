@@ -58,8 +58,9 @@ async fn update(
     call: RequestContext,
     Json(mut spec): Json<DataSpec>,
 ) -> Reply {
+    let version = version(&call)?;
     admission::data(&principal, Kind::Config, &mut spec, Some(&daemon.cluster.config(&id).await?.spec))?;
-    daemon.cluster.update_config(&id, version(&call)?, spec).await?;
+    daemon.cluster.update_config(&id, version, spec).await?;
     stream::empty(StatusCode::OK)
 }
 

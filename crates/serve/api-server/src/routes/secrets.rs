@@ -89,8 +89,9 @@ async fn update(
     call: RequestContext,
     Json(mut spec): Json<DataSpec>,
 ) -> Reply {
+    let version = version(&call)?;
     admission::data(&principal, Kind::Secret, &mut spec, Some(&daemon.cluster.secret(&id).await?.spec))?;
-    daemon.cluster.update_secret(&id, version(&call)?, spec).await?;
+    daemon.cluster.update_secret(&id, version, spec).await?;
     stream::empty(StatusCode::OK)
 }
 

@@ -322,6 +322,8 @@ fn admit_template(host: Admission<'_>, state: &State, spec: &mut ServiceSpec) ->
                 volume::driver(host, &driver, &options)?;
                 let before = labels.clone();
                 volume::mount(host, &mount.source, &mut labels)?;
+                // An external volume must not join the application, nor its tasks restart for another deployer.
+                labels.retain(|key, _| key != LABEL_STACK || before.contains_key(key));
                 if labels != before {
                     mount.volume_options.get_or_insert_default().labels = labels;
                 }

@@ -6,7 +6,7 @@ use gantry_model::container::{
     BindOptions, DriverConfig, ImageOptions, Mount as Wanted, TmpfsOptions, VolumeOptions,
 };
 use gantry_model::digest::Digest;
-use gantry_model::service::ServiceSpec;
+use gantry_model::service::{LABEL_STACK, ServiceSpec};
 use gantry_model::task_volume::{ANONYMOUS_LABEL, is_application_path, is_below};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -144,6 +144,7 @@ fn volume(subject: &ServiceContext<'_>, mount: &Mount, wanted: &mut Wanted) {
         all.extend(volume.labels);
         all.extend(labels([
             (LABEL_PROJECT, subject.project.name.as_str()),
+            (LABEL_STACK, subject.project.name.as_str()),
             (LABEL_VOLUME, mount.source.as_str()),
         ]));
     }
@@ -173,7 +174,8 @@ fn nameless(subject: &ServiceContext<'_>, target: &str) -> Wanted {
     let hash: String =
         Digest::from_content(target.as_bytes()).hex().chars().take(DIGEST_SUFFIX_LEN).collect();
     let name = format!("{}_{}_{hash}", subject.project.name, subject.key);
-    let marks = [(LABEL_PROJECT, subject.project.name.as_str()), (ANONYMOUS_LABEL, "")];
+    let project = subject.project.name.as_str();
+    let marks = [(LABEL_PROJECT, project), (LABEL_STACK, project), (ANONYMOUS_LABEL, "")];
     Wanted {
         r#type: MountKind::Volume.as_str().to_owned(),
         source: format!("{}_{SLOT_TEMPLATE}", literal(&name)),
