@@ -377,7 +377,18 @@ fn several_applications(site: &Fixture) {
         client.ok(&file("second", version));
         assert_eq!(database(), before, "an unchanged service is restarted");
     }
+    whole.ok(&format!("run -d --name reader -v first_data:/data {IMAGE}"));
     root.ok("team transfer first other");
+    shows(&whole, "inspect -f {{.State.Status}} reader", "exited");
+    for line in ["start reader", "cp reader:/data -"] {
+        has(&whole.fails(line).err, &["volume first_data belongs to another team"]);
+    }
+    std::fs::write(site.path("Dockerfile"), format!("FROM {IMAGE}\nENV V=1")).expect("a file");
+    whole.ok(&format!(
+        "build -t planted --label com.docker.stack.namespace=first {}",
+        site.path("").display()
+    ));
+    has(&other.fails("create planted").err, &["image planted"]);
     assert!(other.ok("volume ls -q").lines().all(|name| name.starts_with("first_")));
     has(
         &other.fails(&format!("run --rm -v second_data:/d {IMAGE}")).err,

@@ -85,7 +85,8 @@ pub struct Transfer {
     pub time: Timestamp,
     /// The names of the application's services, which are a part of the names of their anonymous volumes.
     pub services: BTreeSet<String>,
-    /// The IDs of its images. The label of an image cannot change, so this record overrides it.
+    /// The IDs of the images that it runs. The label of an image cannot change, so this record overrides that
+    /// of those that were built for the application.
     pub images: BTreeSet<String>,
 }
 

@@ -257,6 +257,10 @@ impl Principal {
             return Err(self.name_in_use(kind.as_str(), name, old));
         }
         set_team(labels, &team);
+        // A build could otherwise repeat the ID of a transferred image, and so give its new team any image name.
+        if let Some(transfer) = self.policy.transfer_from(&team, labels).filter(|_| kind == Kind::Image) {
+            labels.insert(format!("{TEAM_LABEL}.after-transfer"), transfer.name.clone());
+        }
         // Everyone may use an image without the label.
         if kind == Kind::Image && (self.policy.has_teams() || !self.permissions.applications().is_empty()) {
             labels.insert(TEAM_LABEL.to_owned(), team);

@@ -122,15 +122,19 @@ impl Policy {
 
     /// Returns the labels of the image with this ID, with the team that has it now.
     pub fn image_labels(&self, id: &str, mut labels: Labels) -> Labels {
-        // An image that an application has built before there were teams has none until it is transferred.
-        let is_own = |it: &&Transfer| it.images.contains(id) && it.has(&labels);
-        if let Some(first) = self.transfers.iter().find(is_own) {
-            labels.entry(TEAM_LABEL.to_owned()).or_insert_with(|| first.from.clone());
-        }
-        if let Some(team) = labels.get_mut(TEAM_LABEL) {
-            *team = Transfer::final_team(&self.transfers, team, |it| it.images.contains(id)).to_owned();
+        let covers = |it: &Transfer| it.images.contains(id) && it.has(&labels);
+        // An image that was built before there were teams has none until it is transferred.
+        if let Some(first) = self.transfers.iter().find(|it| covers(it)) {
+            let team = labels.get(TEAM_LABEL).unwrap_or(&first.from);
+            let team = Transfer::final_team(&self.transfers, team, covers).to_owned();
+            labels.insert(TEAM_LABEL.to_owned(), team);
         }
         labels
+    }
+
+    /// Returns the latest transfer that has taken from `team` the application of an object with these labels.
+    pub fn transfer_from(&self, team: &str, labels: &Labels) -> Option<&Transfer> {
+        self.transfers.iter().rfind(|it| it.from == team && it.has(labels))
     }
 
     /// Returns the limits of a team.

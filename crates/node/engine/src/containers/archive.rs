@@ -37,7 +37,11 @@ impl Containers {
         let is_usual = container.record().spec.users == UserNamespace::Usual;
         let private = container.record().private_root.map(crate::ids::block);
         let remap = self.context.config.remap.as_ref().filter(|_| is_usual).or(private.as_ref());
-        rootfs::resolve_path(container, &path, access, remap, |name| self.volumes.mount_temporarily(name))
+        let labels = container.record().spec.program.labels.clone();
+        rootfs::resolve_path(container, &path, access, remap, |name| {
+            self.volumes.check_team(name, &labels)?;
+            self.volumes.mount_temporarily(name)
+        })
     }
 
     /// Returns metadata for a path in a container. A symlink in the last component is followed only if the

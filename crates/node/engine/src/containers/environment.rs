@@ -187,7 +187,9 @@ impl Containers {
                     held.extend(fd.map(Arc::new));
                     path
                 }
-                Source::Volume { name, subpath, .. } => {
+                Source::Volume { name, subpath, labels, .. } => {
+                    // The volume may have been transferred since the container was created.
+                    self.volumes.check_team(name, labels)?;
                     let (path, fd) = self.volumes.mount(name, subpath, &record.id)?;
                     self.volumes.report_mount(name, &record.id, mount);
                     held.extend(fd.map(Arc::new));

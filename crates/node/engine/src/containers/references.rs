@@ -7,7 +7,8 @@ use gantry_model::container::{MountSource, Spec};
 use gantry_model::team::{CONFINED_LABEL, Transfer, set_team, team_of};
 
 impl Containers {
-    /// Applies `transfers`, which must be in order, to the containers that existed at their time.
+    /// Applies `transfers`, which must be in order, to the containers that existed at their time. Then kills
+    /// those of the former teams that have a transferred volume, which must have its new team already.
     ///
     /// # Errors
     ///
@@ -38,6 +39,16 @@ impl Containers {
             }
             set(team);
             self.index.save(&container).await.inspect_err(|_| set(team_of(&old)))?;
+        }
+        for container in self.index.all() {
+            let mounts = container.record().mounts.clone();
+            let has_lost = mounts.iter().any(|mount| {
+                matches!(&mount.source, MountSource::Volume { name, labels, .. } if self.volumes.is_transferred(name, labels, transfers))
+            });
+            // It may not be running.
+            if has_lost && self.kill(container.id.as_str(), None).await.is_ok() {
+                tracing::warn!(container = %container.id, "killed a container whose volume was transferred to another team");
+            }
         }
         Ok(())
     }

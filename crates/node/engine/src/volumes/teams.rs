@@ -8,6 +8,24 @@ use gantry_model::team::{Transfer, set_team, team_of};
 use std::collections::BTreeMap;
 
 impl Volumes {
+    /// Fails if the volume exists, and the team in `labels` may not use it.
+    pub(crate) fn check_team(&self, name: &str, labels: &BTreeMap<String, String>) -> Result<()> {
+        self.known(name)
+            .map_or(Ok(()), |it| self.inner.context.teams.check(labels, "volume", name, &it.labels))
+    }
+
+    /// Returns whether one of `transfers` has taken the volume from the team in `labels`.
+    pub(crate) fn is_transferred(
+        &self,
+        name: &str,
+        labels: &BTreeMap<String, String>,
+        transfers: &[Transfer],
+    ) -> bool {
+        let is_taken =
+            |volume| transfers.iter().any(|it| it.from == team_of(labels) && is_part_of(&volume, it));
+        self.check_team(name, labels).is_err() && self.known(name).is_some_and(is_taken)
+    }
+
     /// Applies `transfers`, which must be in order, to the volumes that existed at their time.
     ///
     /// # Errors

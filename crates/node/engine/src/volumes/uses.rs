@@ -45,8 +45,8 @@ impl Volumes {
             let mut request =
                 VolumeRequest { name: Some(name.clone()), driver, options, ..Default::default() };
             self.check(&mut request)?;
+            self.check_team(name, labels)?;
             let Some(known) = self.known(name) else { continue };
-            self.inner.context.teams.check(labels, "volume", name, &known.labels)?;
             check_agrees(&known, &request)?;
         }
         Ok(())
