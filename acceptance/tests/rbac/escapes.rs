@@ -310,13 +310,16 @@ fn tasks(site: &Fixture) {
             &["use,kind=secret,name=key"],
         );
     }
-    // The volume does not exist on this node, so the task's node must deny access.
-    for (name, source) in [("thief", "store"), ("store", "{{.Service.Name}}")] {
-        a.ok(&format!(
+    let mounting = |name: &str, source: &str| {
+        format!(
             "{SERVICE} --name {name} {far} --restart-condition none --mount src={source},dst=/data {IMAGE}"
-        ));
-        shows(&a, &format!("service ps --no-trunc {name}"), "volume store belongs to another team");
-    }
+        )
+    };
+    has(&a.fails(&mounting("thief", "store")).err, &["volume store is in use"]);
+    // The volume does not exist on this node and a template hides its name, so the task's node must deny
+    // access.
+    a.ok(&mounting("store", "{{.Service.Name}}"));
+    shows(&a, "service ps --no-trunc store", "volume store belongs to another team");
 
     let operator = site.socket("operator", "operator,team=a");
     operator.ok("service scale -d web=2");

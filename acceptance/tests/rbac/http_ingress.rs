@@ -134,10 +134,10 @@ fn ingress_config(site: &Fixture) {
         format!("--network common -l traefik.http.middlewares.{name}.forwardauth.address=http://{name}/")
     };
     root.ok("team update default --allow-add use,kind=network,team=b,name=common");
-    root.ok(&create("theirs", &login("first").replace("common", "name=common,alias=second")));
+    root.ok(&create("theirs", &login("first")));
     has(&b.fails(&create("x", "--network name=common,alias=first")).err, &["to a network alias of x"]);
-    has(&b.fails(&create("x", &login("second"))).err, &["through its network alias"]);
-    b.ok(&create("x", "--network name=common,alias=third"));
+    b.ok(&create("x", "--network name=common,alias=second"));
+    has(&root.fails(&create("later", &login("second"))).err, &["through its network alias"]);
 }
 
 fn rollback(site: &Fixture) {

@@ -21,6 +21,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a team at its limits on a node harms only itself", limits),
     full("no container joins an application's network that is not attachable", not_attachable),
     full("a grant on one application covers its bindings, alerts and charts", one_application),
+    full("no team takes another's alias, volume name or HTTP port", taken_names),
     full("an application's images and volumes are its own, whoever deploys it", several_applications),
     full("an application is transferred with all that it owns, also on a node that is down", transfer),
     full("random work of one team changes nothing for the others but which names are free", noninterference),
@@ -356,6 +357,25 @@ fn one_application(site: &Fixture) {
     });
     has(&chart("foreign").expect_err("a refusal"), &["read,kind=container"]);
     has(&own.get("gantry/history").expect_err("a refusal"), &["read,kind=system"]);
+}
+
+fn taken_names(site: &Fixture) {
+    let (root, guest) = (site.cli(1), member(site, "guest"));
+    let create = |flags: &str| format!("{SERVICE} --replicas 0 {flags} {IMAGE}");
+    root.ok("network create -d overlay proxy");
+    root.ok("team update guest --allow-add use,kind=network,team=default,name=proxy");
+    root.ok(&create("--name database --network name=proxy,alias=db --mount src=rows,dst=/d"));
+    guest.ok(&create("--name aliased --network name=proxy,alias=database"));
+    let networks = guest.ok("service inspect -f {{.Spec.TaskTemplate.Networks}} aliased");
+    assert!(!networks.contains("database"), "{networks}");
+    has(&guest.fails(&create("--name db --network proxy")).err, &["db is already in use by another team"]);
+    has(&guest.fails(&create("--name reader --mount src=rows,dst=/d")).err, &["volume rows is in use"]);
+    for line in [create("-p 80:80"), format!("create -p 440-450:80 {IMAGE}")] {
+        has(
+            &guest.fails(&line).err,
+            &["team update guest --allow-add use,kind=host-network,name=http-ingress-ports"],
+        );
+    }
 }
 
 fn several_applications(site: &Fixture) {

@@ -257,7 +257,8 @@ impl Principal {
             return Err(self.name_in_use(kind.as_str(), name, old));
         }
         set_team(labels, &team);
-        // A build could otherwise repeat the ID of a transferred image, and so give its new team any image name.
+        // A build could otherwise repeat the ID of a transferred image, and so give its new team any image
+        // name.
         if let Some(transfer) = self.policy.transfer_from(&team, labels).filter(|_| kind == Kind::Image) {
             labels.insert(format!("{TEAM_LABEL}.after-transfer"), transfer.name.clone());
         }

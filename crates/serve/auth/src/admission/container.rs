@@ -7,6 +7,7 @@ use crate::resource::Resource;
 use gantry_engine::{ContainerView, CreateRequest, CreateResult};
 use gantry_http_server::ApiError;
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
+use gantry_model::overlay::Transport;
 use gantry_rbac::{Kind, Labels, Limit, Verb};
 
 /// Admits and creates a container.
@@ -64,6 +65,9 @@ async fn contents(
     })?;
     host.confinement(spec)?;
     host.log(&spec.log)?;
+    let published = spec.published.iter().filter(|(port, _)| port.protocol == Transport::Tcp);
+    let ranges = published.flat_map(|(_, bindings)| bindings).map(|it| it.ports.0..=it.ports.1);
+    host.published_ports(&authorizer.node.cluster.known_state().unwrap_or_default(), ranges)?;
     volume::driver(host, &spec.volume_driver, &Labels::new())?;
     for mount in &mut spec.mounts {
         host.mount(mount)?;

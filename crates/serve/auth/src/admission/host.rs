@@ -8,8 +8,12 @@ use gantry_model::container::{
     CgroupNamespace, ContainerMount, IpcMode, LabelOptions, Log, MountSource, NetworkMode, PidMode,
     Propagation, Resources, Seccomp, Security, SecurityOptions, Spec, UserNamespace, clean_path,
 };
+use gantry_model::team::DEFAULT_TEAM;
+use gantry_planner::State;
 use gantry_rbac::record::Socket;
 use gantry_rbac::{Identity, Kind, Operation, Verb};
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 
 /// Log driver options that reference neither a network address nor a file.
 const LOG_OPTIONS: [&str; 10] = [
@@ -33,6 +37,23 @@ impl Admission<'_> {
     /// Returns 403 if one of them may not use it, unless [`Self::collecting`] reports that later.
     pub fn part(&self, kind: Kind, name: &str) -> Result<(), ApiError> {
         self.require(&Operation::new(Verb::Use, kind, name, self.labels))
+    }
+
+    /// Requires permission for the TCP ports among `published` that are those of the HTTP ingress, which
+    /// would receive the requests for the hostnames of all teams. The default team may publish any port.
+    pub(super) fn published_ports(
+        &self,
+        state: &State,
+        mut published: impl Iterator<Item = RangeInclusive<u16>>,
+    ) -> Result<(), ApiError> {
+        let listeners = || state.nodes().iter().flat_map(|it| &it.description.engine.http_ingress_listeners);
+        // A worker does not know the nodes.
+        let reserved = || [80, 443].into_iter().chain(listeners().map(SocketAddr::port));
+        if self.team() == DEFAULT_TEAM || !published.any(|range| reserved().any(|port| range.contains(&port)))
+        {
+            return Ok(());
+        }
+        self.part(Kind::HostNetwork, "http-ingress-ports")
     }
 
     /// Requires permission for every setting that weakens a container's isolation, except mounts.

@@ -8,6 +8,7 @@ use crate::resource::{Resource, kind_of_service};
 use gantry_http_server::ApiError;
 use gantry_model::container::{MountSource, Spec};
 use gantry_model::http_ingress::all_labels;
+use gantry_model::overlay::Transport;
 use gantry_model::service::{
     ContainerSpec, GenericResource, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec,
 };
@@ -134,8 +135,71 @@ fn contents(
     let checked = http_ingress::admit(host, state, spec, old)
         .and_then(|()| admit_directives(host, state, spec, old))
         .and_then(|()| admit_backups(host, state, spec, old))
+        .and_then(|()| {
+            let ports = spec.ports().iter().filter(|it| it.protocol == Transport::Tcp);
+            host.published_ports(state, ports.map(|it| it.published_port..=it.published_port))
+        })
         .and_then(|()| admit_template(host, state, spec));
-    refusals.finish(checked)
+    refusals.finish(checked)?;
+    if principal.policy.has_teams() {
+        check_aliases(principal, state, spec)?;
+        check_volume_names(node, principal, state, spec)?;
+    }
+    Ok(())
+}
+
+/// Checks that the name of a service is not the alias of another team's service on a shared network.
+fn check_aliases(principal: &Principal, state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
+    let hides = |one: &ServiceSpec, other: &ServiceSpec| {
+        let names = one.task_template.container_spec.iter().map(|it| &it.container_name).chain([&one.name]);
+        let is_joined = |it: &&NetworkAttachmentConfig| {
+            it.target != "bridge" && one.effective_networks().iter().any(|own| own.target == it.target)
+        };
+        let mut aliases = other.effective_networks().iter().filter(is_joined).flat_map(|it| &it.aliases);
+        aliases.find(|alias| names.clone().any(|name| name.eq_ignore_ascii_case(alias))).cloned()
+    };
+    let all = state.services().iter().map(|it| &it.spec);
+    let mut others = all.filter(|it| team_of(&it.labels) != team_of(&spec.labels));
+    match others.find_map(|other| Some((other, hides(spec, other).or_else(|| hides(other, spec))?))) {
+        Some((other, name)) => Err(ApiError::conflict(format!(
+            "the name {name} is already in use by {} on a shared network. Choose another one",
+            principal.describe_team(&other.labels)
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Checks that no other team's service has a new volume of `spec`, which this node cannot see. The service
+/// could not mount it, but would keep it from being moved or removed.
+fn check_volume_names(
+    node: &dyn LocalNode,
+    principal: &Principal,
+    state: &State,
+    spec: &ServiceSpec,
+) -> Result<(), ApiError> {
+    let has = |spec: &ServiceSpec, name: &str| {
+        !spec.mode.is_by_node()
+            && spec.task_template.mounts().iter().any(|it| it.is_node_bound() && it.source == name)
+    };
+    let old = state.service_named(&spec.name);
+    for name in spec.task_template.mounts().iter().map(|it| &it.source) {
+        let is_new = has(spec, name) && old.is_none_or(|old| !has(&old.spec, name));
+        if !is_new || name.is_empty() || name.contains("{{") || node.volume_labels(name).is_some() {
+            continue;
+        }
+        let may_use = |user: &ServiceSpec, owner: &ServiceSpec| {
+            principal.policy.team_may(
+                team_of(&user.labels),
+                &Operation::new(Verb::Use, Kind::Volume, name, &owner.labels),
+            )
+        };
+        let is_shared = |other: &ServiceSpec| may_use(spec, other) || may_use(other, spec);
+        let users = Vec::from_iter(state.services().iter().map(|it| &it.spec).filter(|it| has(it, name)));
+        if let Some(other) = users.first().filter(|_| !users.iter().any(|it| is_shared(it))) {
+            return Err(principal.name_in_use("volume", name, &other.labels));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that no other team publishes one of the ports. Validation would name the service that does.
@@ -322,7 +386,8 @@ fn admit_template(host: Admission<'_>, state: &State, spec: &mut ServiceSpec) ->
                 volume::driver(host, &driver, &options)?;
                 let before = labels.clone();
                 volume::mount(host, &mount.source, &mut labels)?;
-                // An external volume must not join the application, nor its tasks restart for another deployer.
+                // An external volume must not join the application, nor its tasks restart for another
+                // deployer.
                 labels.retain(|key, _| key != LABEL_STACK || before.contains_key(key));
                 if labels != before {
                     mount.volume_options.get_or_insert_default().labels = labels;
@@ -449,6 +514,11 @@ fn join(host: Admission<'_>, state: &State, config: &mut NetworkAttachmentConfig
         reference => {
             let resource = Resource::network(&find::network(state, reference).map_err(refused)?.network);
             host.require(&resource.operation(Verb::Use))?;
+            // An alias could take the clients of one of the owner's services. Compose always sets one, so a
+            // refusal would rule out shared networks.
+            if team_of(&resource.labels) != host.team() {
+                config.aliases.clear();
+            }
             config.target = resource.id;
             Ok(())
         }
