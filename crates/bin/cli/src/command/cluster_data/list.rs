@@ -22,7 +22,9 @@ pub async fn run(arguments: FilteredListing, data: Data, context: &Context) -> R
     columns.extend([("CREATED", "CreatedAt"), ("UPDATED", "UpdatedAt")]);
     let mut list = List::new(&columns, "ID").with_fields(&[("LABELS", "Labels")]);
     let now = Timestamp::now();
-    for item in all.list("") {
+    let mut sorted = Vec::from_iter(all.list(""));
+    sorted.sort_by(|a, b| units::natural(a.text("Spec.Name"), b.text("Spec.Name")));
+    for item in sorted {
         list.push([
             ("ID", item.text("ID").to_owned()),
             ("Name", item.text("Spec.Name").to_owned()),
