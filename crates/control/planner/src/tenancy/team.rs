@@ -55,12 +55,13 @@ pub fn check_removal(state: &State, team: &str) -> Result<(), ValidationError> {
                 .map(|it| &it.raw)
                 .map(|it| (it.kind.as_str(), &it.metadata.name, &it.metadata.labels)),
         );
-    all.find(|(kind, _, labels)| team_of(labels) == team && *kind != Removal::KIND).map_or(
-        Ok(()),
-        |(kind, name, _)| {
-            Err(ValidationError::Precondition(format!(
-                "cannot remove team {team}: it still has the {kind} {name}"
-            )))
-        },
-    )
+    let is_its = |kind: &str, name: &str, labels| match kind {
+        Quota::KIND => name == team,
+        _ => team_of(labels) == team && kind != Removal::KIND,
+    };
+    all.find(|(kind, name, labels)| is_its(kind, name, labels)).map_or(Ok(()), |(kind, name, _)| {
+        Err(ValidationError::Precondition(format!(
+            "cannot remove team {team}: it still has the {kind} {name}"
+        )))
+    })
 }
