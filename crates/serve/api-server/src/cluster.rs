@@ -3,11 +3,14 @@
 
 use crate::daemon::Daemon;
 use gantry_api::network::{PeerInfo, ServiceInfo, ServiceTask};
+use gantry_auth::Principal;
+use gantry_auth::resource::Resource;
 use gantry_cluster::LocalInfo;
 use gantry_http_server::ApiError;
 use gantry_model::id::NetworkId;
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::task::{Task, TaskState};
+use gantry_rbac::Verb;
 use std::collections::BTreeMap;
 
 impl Daemon {
@@ -50,10 +53,11 @@ impl Daemon {
         Ok(self.cluster.create_network(spec).await?.to_string())
     }
 
-    /// Returns the peer nodes and the services of an overlay network. The services are included only if
-    /// `verbose` is set. If this node is a worker, both values are `None`.
+    /// Returns the peer nodes of an overlay network, and those of its services that `principal` may read. The
+    /// services are included only if `verbose` is set. If this node is a worker, both values are `None`.
     pub async fn overlay_details(
         &self,
+        principal: &Principal,
         network: &NetworkId,
         verbose: bool,
     ) -> (Option<Vec<PeerInfo>>, Option<BTreeMap<String, ServiceInfo>>) {
@@ -82,7 +86,9 @@ impl Daemon {
             let own = inside.iter().filter(|task| task.service_id == service.id);
             let tasks: Vec<ServiceTask> = own.map(|task| service_task(task, network)).collect();
             let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network_id == *network);
-            if tasks.is_empty() && vip.is_none() {
+            if tasks.is_empty() && vip.is_none()
+                || !principal.may(&Resource::service(&service).operation(Verb::Read))
+            {
                 continue;
             }
             let ports = service.endpoint.ports.iter();

@@ -145,7 +145,7 @@ async fn inspect(
         answer.status = status::status(&daemon, &network);
     }
     if answer.scope == "swarm" {
-        (answer.peers, answer.services) = daemon.overlay_details(&network.id, verbose).await;
+        (answer.peers, answer.services) = daemon.overlay_details(&principal, &network.id, verbose).await;
     }
     stream::json(&answer)
 }
