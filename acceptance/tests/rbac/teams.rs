@@ -21,7 +21,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a team at its limits on a node harms only itself", limits),
     full("no container joins an application's network that is not attachable", not_attachable),
     full("a grant on one application covers its bindings, alerts and charts", one_application),
-    full("no team takes another's alias, volume name or HTTP port", taken_names),
+    full("no team takes another's alias, volume name, Compose project or port", taken_names),
     full("an application's images and volumes are its own, whoever deploys it", several_applications),
     full("an application is transferred with all that it owns, also on a node that is down", transfer),
     full("random work of one team changes nothing for the others but which names are free", noninterference),
@@ -248,6 +248,9 @@ fn removal(site: &Fixture) {
     has(&root.fails("team rm shop").err, &["it still has the service shop_web"]);
     root.ok("down -v -p shop");
     assert!(site.all().iter().all(|docker| docker.ok("volume ls -q").is_empty()));
+    root.ok("quota create shop --services 5");
+    has(&root.fails("team rm shop").err, &["it still has the quota shop"]);
+    root.ok("quota rm shop");
     root.ok("team rm shop");
     assert_eq!(root.ok("team ls -q"), "default");
     root.fails("team rm default");
@@ -273,6 +276,10 @@ fn limits(site: &Fixture) {
         has(&shop.fails(&line.replace("NAME", "more")).err, &["on this node, but its limit is"]);
         blog.ok(&line.replace("NAME", "more"));
     }
+
+    shop.ok_args(&["commit", "-c", "VOLUME /data", "shop-0", "anonymous"]);
+    shop.ok("rm shop-1");
+    has(&shop.fails("create anonymous").err, &["3 volumes on this node, but its limit is 2"]);
 
     let place = format!("--replicas 3 --constraint node.hostname=={}", site.hostname(2));
     for (client, name) in [(&shop, "shop"), (&blog, "blog")] {
@@ -376,6 +383,37 @@ fn taken_names(site: &Fixture) {
             &["team update guest --allow-add use,kind=host-network,name=http-ingress-ports"],
         );
     }
+    let shown = guest.ok("network inspect -v proxy");
+    assert!(shown.contains("aliased") && !shown.contains("database"), "{shown}");
+
+    let project = "com.docker.compose.project";
+    root.ok(&up(site, "{name: shop, services: {web: {image: 'IMAGE', scale: 0}}}"));
+    root.ok(&format!("create --name own -l {project}=local {IMAGE}"));
+    for line in [
+        format!("create -l {project}=shop {IMAGE}"),
+        format!("create -l {project}=local {IMAGE}"),
+        create(&format!("--container-label {project}=shop")),
+    ] {
+        has(&guest.fails(&line).err, &["is in use"]);
+    }
+    guest.ok(&format!("create --name base {IMAGE}"));
+    guest.ok_args(&["commit", "-c", &format!("LABEL {project}=local"), "base", "labelled"]);
+    guest.ok("create labelled");
+    assert_eq!(root.ok(&format!("ps -a --format {{{{.Names}}}} -f label={project}=local")), "own");
+
+    site.cli(3).ok(&format!("run -d --name far -l gantry.team=guest -l {project}=blog -p 8080:80 {IMAGE}"));
+    let place = format!("already in use by team guest, in a container on node {}", site.hostname(3));
+    let is_refused = |flags: &str| {
+        let output = root.try_run(create(&format!("--name probe {flags}")).split(' '));
+        root.try_run(["service", "rm", "probe"]);
+        wait::that(output.err.contains(&place), &output.err)
+    };
+    wait::until("the manager knows the port", WAIT_TIMEOUT, || is_refused("-p 8080:80"));
+    is_refused(&format!("--container-label {project}=blog")).expect("a refusal");
+    site.cli(3).ok("rm -f far");
+    wait::until("the port is free", WAIT_TIMEOUT, || {
+        wait::that(root.try_run(create("-p 8080:80").split(' ')).code == 0, "it is refused")
+    });
 }
 
 fn several_applications(site: &Fixture) {

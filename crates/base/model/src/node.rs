@@ -61,6 +61,9 @@ pub struct Node {
     /// The disk space that the node's volumes reserve, as last reported by the node.
     #[serde(rename = "GantryVolumeSizes", skip_serializing_if = "Option::is_none")]
     pub volume_sizes: Option<crate::shared::Shared<crate::task_volume::VolumeSizes>>,
+    /// The names and ports that each team's standalone containers have on the node, as last reported by it.
+    #[serde(rename = "GantryClaims", skip_serializing_if = "BTreeMap::is_empty")]
+    pub claims: crate::team::Claims,
     /// How far the node's clock is ahead of the cluster clock, in milliseconds. Negative if it is behind.
     /// Small differences of up to a few seconds are recorded as 0.
     #[serde(rename = "GantryClockSkew", skip_serializing_if = "crate::is_zero")]

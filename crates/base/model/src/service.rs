@@ -34,6 +34,8 @@ use std::time::Duration;
 
 /// Label that holds the application (stack) name. Docker's `stack` commands filter on it.
 pub const LABEL_STACK: &str = "com.docker.stack.namespace";
+/// Label that holds the project name on containers and volumes. `docker compose` filters by it.
+pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 
 /// An object version for optimistic concurrency control. Updates must include the version that the client
 /// last read.

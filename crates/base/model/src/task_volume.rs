@@ -7,6 +7,7 @@ use crate::id::ServiceId;
 use crate::service::{LABEL_STACK, ServiceSpec, TaskSpec};
 use crate::task::{Task, TaskState, TaskStatus, TaskVolume};
 use crate::task_template::{TaskValues, TemplateInput};
+use crate::team::{APPLICATION_LABELS, COPY_APPLICATION_LABEL, TEAM_LABEL};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,19 +168,12 @@ pub fn original_name(name: &str) -> Option<&str> {
     parts.find(|(_, id)| is_time(id)).map(|(original, _)| original)
 }
 
-/// Label of a copy of an application's volume. Unlike the others, it does not make `down -v` remove the copy.
-const COPY_APPLICATION_LABEL: &str = "gantry.copy.application";
-/// The labels that can name the application of a container or a volume.
-pub const APPLICATION_LABELS: [&str; 3] =
-    [crate::service::LABEL_STACK, "com.docker.compose.project", COPY_APPLICATION_LABEL];
-
 /// Returns the labels that a copy of a volume keeps, so that the same users have access to it. It belongs to
 /// no project or service.
 pub fn copied_labels(mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let application = APPLICATION_LABELS.iter().find_map(|key| labels.get(*key)).cloned();
-    labels.retain(|key, _| {
-        key == crate::team::TEAM_LABEL || !key.starts_with("com.docker.") && !key.starts_with("gantry.")
-    });
+    labels
+        .retain(|key, _| key == TEAM_LABEL || !key.starts_with("com.docker.") && !key.starts_with("gantry."));
     labels.extend(application.map(|name| (COPY_APPLICATION_LABEL.to_owned(), name)));
     labels
 }

@@ -2,8 +2,7 @@
 //! (docs/guides/quotas.md).
 
 use crate::names::InvalidName;
-use crate::service::{LABEL_STACK, ServiceSpec};
-use crate::task_volume::APPLICATION_LABELS;
+use crate::service::{LABEL_PROJECT, LABEL_STACK, ServiceSpec};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,6 +18,10 @@ pub const DEFAULT_TEAM: &str = "default";
 pub const CONFINED_LABEL: &str = "gantry.confined";
 /// Label on jobs that run an external scheduler's tasks. Its value names the scheduler.
 pub const SCHEDULER_LABEL: &str = "gantry.scheduler";
+/// Label of a copy of an application's volume. Unlike the others, it does not make `down -v` remove the copy.
+pub(crate) const COPY_APPLICATION_LABEL: &str = "gantry.copy.application";
+/// The labels that can name the application of a container or a volume.
+pub const APPLICATION_LABELS: [&str; 3] = [LABEL_STACK, LABEL_PROJECT, COPY_APPLICATION_LABEL];
 /// Maximum length of the name of a team or maintenance window.
 const MAX_NAME_LEN: usize = 40;
 
@@ -147,3 +150,15 @@ pub struct QuotaValues<T> {
     /// Number of services and jobs.
     pub services: T,
 }
+
+/// What a standalone container has on its node, and a service of another team could therefore not have there.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Claim {
+    /// The name of its Compose project.
+    Project(String),
+    /// A host port that it publishes.
+    Port(crate::container::Port),
+}
+
+/// The claims on one node, by team.
+pub type Claims = BTreeMap<String, BTreeSet<Claim>>;

@@ -41,6 +41,7 @@ use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, TaskId};
 use gantry_model::node::{NodeRole, TlsInfo};
 use gantry_model::task::{Goal, Task};
 use gantry_model::task_volume::{Inventory, VolumeSizes};
+use gantry_model::team::Claims;
 use gantry_planner::Assignment;
 use reports::Reports;
 use std::collections::BTreeSet;
@@ -117,7 +118,7 @@ struct Shared {
     /// Signaled when the image tracker has a new request.
     image_request: tokio::sync::Notify,
     /// Volume inventory last reported to the managers.
-    reported_volumes: tokio::sync::Mutex<Option<(Inventory, VolumeSizes)>>,
+    reported_volumes: tokio::sync::Mutex<Option<(Inventory, VolumeSizes, Claims)>>,
     disk: Arc<tokio::sync::Mutex<disk::Disk>>,
     stop: CancellationToken,
     tasks: TaskTracker,

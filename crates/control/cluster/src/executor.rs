@@ -39,6 +39,7 @@ use gantry_model::shared::Shared;
 use gantry_model::task::TaskCondition;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
 use gantry_model::task_volume::{Inventory, VolumeSizes};
+use gantry_model::team::Claims;
 use gantry_model::volume_move::MoveAssignment;
 use gantry_model::volume_standby::StandbyAssignment;
 use gantry_planner::Assignment;
@@ -201,6 +202,11 @@ pub trait Executor: Send + Sync + 'static {
     /// Returns the disk space that this node's volumes reserve.
     async fn volume_sizes(&self) -> VolumeSizes {
         VolumeSizes::new()
+    }
+
+    /// Returns the names and ports that each team's standalone containers have on this node.
+    fn claims(&self) -> Claims {
+        Claims::new()
     }
 
     /// Returns the job runs whose logs are still stored on this node even though their tasks were removed.

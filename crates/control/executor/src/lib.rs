@@ -86,6 +86,7 @@ use gantry_model::overlay::OverlayState;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::{Inventory, VolumeSizes};
+use gantry_model::team::Claims;
 use gantry_model::volume_move::MoveAssignment;
 use gantry_model::volume_standby::StandbyAssignment;
 use gantry_network::Networks;
@@ -403,6 +404,10 @@ impl Executor for NodeExecutor {
 
     async fn volume_sizes(&self) -> VolumeSizes {
         self.engine.volumes.reserved_sizes().await
+    }
+
+    fn claims(&self) -> Claims {
+        self.engine.containers.claims()
     }
 
     async fn logged_runs(&self) -> Vec<RunId> {

@@ -71,9 +71,11 @@ use crate::volumes::Volumes;
 use addresses::FormerAddresses;
 use exits::Exits;
 use gantry_images::Store;
-use gantry_model::container::{ContainerMount, ContainerStatus, MountSource as Source};
+use gantry_model::container::{ContainerMount, ContainerStatus, MountSource as Source, Port};
 use gantry_model::digest::ImageId;
 use gantry_model::id::{ContainerId, SandboxId};
+use gantry_model::service::LABEL_PROJECT;
+use gantry_model::team::{Claim, Claims, team_of};
 use parking_lot::{Mutex, MutexGuard};
 use shared_sandbox::SharedSandboxes;
 use std::path::PathBuf;
@@ -167,6 +169,38 @@ impl Containers {
     pub fn each(&self) -> impl Iterator<Item = ContainerView> + Send + use<> {
         let this = self.clone();
         self.index.all().into_iter().map(move |container| this.view(&container))
+    }
+
+    /// Returns the Compose projects and the fixed host ports of the standalone containers. The result is
+    /// empty unless there are teams.
+    pub fn claims(&self) -> Claims {
+        // The managers store the result, so one team must not be able to make it large.
+        const MAX_PER_TEAM: usize = 256;
+        const MAX_NAME_LEN: usize = 255;
+        let mut claims = Claims::new();
+        if !self.context.teams.0.get().is_some_and(|teams| teams.has_teams()) {
+            return claims;
+        }
+        let has_claims = |container: &&Arc<Container>| {
+            let spec = &container.record().spec;
+            (spec.program.labels.contains_key(LABEL_PROJECT) || !spec.published.is_empty())
+                && !spec.program.labels.keys().any(|key| crate::is_own_label(key))
+        };
+        for view in self.index.all().iter().filter(has_claims).map(|container| self.view(container)) {
+            let (labels, published) = (&view.spec.program.labels, &view.spec.published);
+            let project = labels.get(LABEL_PROJECT).filter(|name| name.len() <= MAX_NAME_LEN);
+            let is_fixed = |port: &Port| published.get(port).into_iter().flatten().any(|it| it.ports.0 != 0);
+            let bound = view.network.ports.into_iter().filter(|(port, _)| is_fixed(port));
+            let ports = bound.flat_map(|(port, addresses)| {
+                addresses.into_iter().map(move |address| Claim::Port(Port { number: address.port, ..port }))
+            });
+            let own = claims.entry(team_of(labels).to_owned()).or_default();
+            own.extend(project.cloned().map(Claim::Project).into_iter().chain(ports));
+        }
+        claims
+            .values_mut()
+            .for_each(|own| *own = std::mem::take(own).into_iter().take(MAX_PER_TEAM).collect());
+        claims
     }
 
     /// Finds a container by label value, without cloning the other containers.

@@ -22,6 +22,12 @@ pub trait TeamPolicy: Send + Sync {
     /// Returns how many bytes of secrets and configs the containers of `team` may have on this node, if that
     /// is limited.
     fn file_limit(&self, team: &str) -> Option<u64>;
+
+    /// Returns how many volumes `team` may have on this node, if that is limited.
+    fn volume_limit(&self, team: &str) -> Option<u64>;
+
+    /// Returns whether there is a team other than the default one.
+    fn has_teams(&self) -> bool;
 }
 
 /// The policy of a node, once the daemon has set it.

@@ -43,6 +43,7 @@ use gantry_model::id::ContainerId;
 use gantry_model::task_volume::{
     FILESYSTEM_OPTION, SIZE_OPTION, has_own_storage, is_copy_name, is_set_aside,
 };
+use gantry_model::team::team_of;
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -228,6 +229,7 @@ impl Volumes {
                 "volume {name} does not exist, and its name is reserved for snapshots and data that was set aside"
             )));
         }
+        self.check_limit(team_of(&request.labels))?;
         let is_open = request.driver.is_empty() && request.options.is_empty() && !anonymous;
         let found = if is_open { self.locate(&name).await? } else { None };
         found.iter().try_for_each(check_owner)?;
@@ -254,6 +256,22 @@ impl Volumes {
         self.know(record.clone());
         self.event("create", &record);
         Ok(record)
+    }
+
+    /// Checks that `team` may have one more volume on this node.
+    fn check_limit(&self, team: &str) -> Result<()> {
+        let Some(most) = self.inner.context.teams.0.get().and_then(|teams| teams.volume_limit(team)) else {
+            return Ok(());
+        };
+        let count = self.inner.known.lock().values().filter(|it| team_of(&it.labels) == team).count() as u64;
+        if count < most {
+            return Ok(());
+        }
+        Err(rejected(format!(
+            "team {team} would have {} volumes on this node, but its limit is {most}. An administrator can \
+             raise it: gantry team update {team} --limit objects=NUMBER",
+            count + 1
+        )))
     }
 
     /// Asks the volume's plugin to create the volume if the plugin does not have it.

@@ -193,6 +193,14 @@ impl gantry_engine::TeamPolicy for ClusterTeams {
     fn file_limit(&self, team: &str) -> Option<u64> {
         self.0.policy().unwrap_or_default().limits(team).get(Limit::SecretBytes)
     }
+
+    fn volume_limit(&self, team: &str) -> Option<u64> {
+        self.0.policy().unwrap_or_default().limits(team).get(Limit::Objects)
+    }
+
+    fn has_teams(&self) -> bool {
+        self.0.policy().is_some_and(|policy| policy.has_teams())
+    }
 }
 
 /// Returns whether clients must authenticate.

@@ -25,12 +25,10 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-pub use gantry_model::service::LABEL_STACK;
+pub use gantry_model::service::{LABEL_PROJECT, LABEL_STACK};
 
 /// Label that holds the hash of a service's or network's Compose configuration.
 pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
-/// Label that holds the project name on containers and volumes. `docker compose` filters by it.
-pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 /// Label that holds a volume's key in its Compose file.
 pub const LABEL_VOLUME: &str = "com.docker.compose.volume";
 /// Label that holds a service's key in its Compose file.

@@ -59,12 +59,13 @@ fn users(reply: &Payload) -> Result<Descriptions> {
 }
 
 impl Agent {
-    /// Sends the volume inventory to the managers if it has changed since the last report.
+    /// Sends the volume inventory and the claims of standalone containers to the managers, if they have
+    /// changed since the last report.
     pub(crate) async fn report_volumes(&self) -> Result<()> {
         // Hold the lock so that inventories are delivered in order.
         let mut reported = self.shared.reported_volumes.lock().await;
         let executor = &self.shared.config.executor;
-        let volumes = (executor.volumes().await, executor.volume_sizes().await);
+        let volumes = (executor.volumes().await, executor.volume_sizes().await, executor.claims());
         if reported.as_ref() == Some(&volumes) {
             return Ok(());
         }

@@ -21,6 +21,7 @@ use gantry_model::job::RunId;
 use gantry_model::node::{Connectivity, Node, NodeDescription, NodeState, TlsInfo};
 use gantry_model::task::TaskStatus;
 use gantry_model::task_volume::{Inventory, VolumeSizes};
+use gantry_model::team::Claims;
 use gantry_model::volume_move::MoveReport;
 use gantry_model::volume_standby::StandbyReport;
 use gantry_planner::failure_detector::judge_data_path;
@@ -514,17 +515,17 @@ impl Dispatcher for DispatcherService {
 
     async fn report_volumes(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
         let subject = self.admit(&request)?;
-        let (volumes, sizes): (Inventory, VolumeSizes) =
+        let (volumes, sizes, claims): (Inventory, VolumeSizes, Claims) =
             status::parse(&request.get_ref().data, "the node's volume inventory")?;
         if request.get_ref().data.len() > MAX_INVENTORY_BYTES {
             return Err(status(Error::precondition(format!(
                 "the node's volume inventory exceeds {MAX_INVENTORY_BYTES} bytes"
             ))));
         }
-        let new = (Some(volumes.into()), (!sizes.is_empty()).then(|| sizes.into()));
+        let new = (Some(volumes.into()), (!sizes.is_empty()).then(|| sizes.into()), claims);
         let change = |node: &mut Node| {
-            let old = (node.volumes.take(), node.volume_sizes.take());
-            (node.volumes, node.volume_sizes) = new.clone();
+            let old = (node.volumes.take(), node.volume_sizes.take(), std::mem::take(&mut node.claims));
+            (node.volumes, node.volume_sizes, node.claims) = new.clone();
             old != new
         };
         self.manager.change_node(&subject.node_id, change).await.map_err(|e| self.manager.refused(e))?;

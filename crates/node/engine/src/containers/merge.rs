@@ -3,7 +3,7 @@
 use crate::error::{Result, parameter};
 use crate::request::is_own_label;
 use gantry_model::container::{HealthCheck, ProcessConfig, clean_path};
-use gantry_model::service::LABEL_STACK;
+use gantry_model::service::{LABEL_PROJECT, LABEL_STACK};
 use gantry_model::team::TEAM_LABEL;
 
 /// Fills unset fields of `user` from `image` and validates the result.
@@ -14,7 +14,8 @@ pub(crate) fn merge(mut user: ProcessConfig, image: &ProcessConfig) -> Result<Pr
     user.exposed_ports.extend(&image.exposed_ports);
     user.volumes.extend(image.volumes.iter().cloned());
     // A container does not belong to the owner of its image.
-    let is_inherited = |key: &str| !is_own_label(key) && ![TEAM_LABEL, LABEL_STACK].contains(&key);
+    let is_inherited =
+        |key: &str| !is_own_label(key) && ![TEAM_LABEL, LABEL_STACK, LABEL_PROJECT].contains(&key);
     for (key, value) in image.labels.iter().filter(|(key, _)| is_inherited(key)) {
         user.labels.entry(key.clone()).or_insert_with(|| value.clone());
     }

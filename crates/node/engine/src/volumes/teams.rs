@@ -3,8 +3,8 @@
 use super::Volumes;
 use crate::error::Result;
 use crate::record::{Table, VolumeRecord};
-use gantry_model::task_volume::{APPLICATION_LABELS, original_name};
-use gantry_model::team::{Transfer, set_team, team_of};
+use gantry_model::task_volume::original_name;
+use gantry_model::team::{APPLICATION_LABELS, Transfer, set_team, team_of};
 use std::collections::BTreeMap;
 
 impl Volumes {

@@ -61,6 +61,8 @@ fn matches(filters: &Filters, node: &Node) -> bool {
 fn shown(mut node: Node) -> Node {
     // Hide volume IDs, because knowing an ID is enough to claim possession of the volume.
     (node.volumes, node.volume_sizes) = (None, None);
+    // Members of all teams can read nodes.
+    node.claims.clear();
     if node.status.message.is_empty() {
         let paths = node.paths.iter().map(|path| path.detail.clone());
         let down = node.data_path_down.then(|| "gets no new tasks because its data path is down".to_owned());

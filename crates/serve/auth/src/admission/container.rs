@@ -1,6 +1,6 @@
 //! Container admission.
 
-use super::{Admission, Refusals, image, network, volume};
+use super::{Admission, Refusals, application, image, network, volume};
 use crate::Authorizer;
 use crate::Principal;
 use crate::resource::Resource;
@@ -8,6 +8,8 @@ use gantry_engine::{ContainerView, CreateRequest, CreateResult};
 use gantry_http_server::ApiError;
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
 use gantry_model::overlay::Transport;
+use gantry_model::service::LABEL_PROJECT;
+use gantry_model::team::team_of;
 use gantry_rbac::{Kind, Labels, Limit, Verb};
 
 /// Admits and creates a container.
@@ -47,6 +49,7 @@ async fn admit(
     let (labels, refusals) = (request.spec.program.labels.clone(), Refusals::default());
     super::check_name_is_free(authorizer, principal, Kind::Container, name, &labels)?;
     check_labels(principal, &labels)?;
+    check_project(authorizer, principal, &labels)?;
     let checked =
         contents(authorizer, Admission::new(authorizer, principal, &labels).collecting(&refusals), request)
             .await;
@@ -76,7 +79,6 @@ async fn contents(
                 volume::driver(host, driver, options)?;
                 volume::check_no_reservation(host.principal, labels, options)?;
                 volume::mount(host, name, labels)?;
-                volume::check_limit(authorizer, host, name)?;
             }
             MountSource::Image { name, .. } => *name = image::run(authorizer, host, name)?,
             MountSource::Bind { .. } | MountSource::Tmpfs { .. } => {}
@@ -92,6 +94,26 @@ async fn contents(
     request.image_id =
         Some(image::run(authorizer, host, request.image_id.as_ref().unwrap_or(&request.spec.image))?);
     Ok(())
+}
+
+/// Checks that a container does not join the Compose project of another team. Compose finds containers by
+/// this label, so an administrator's `compose exec` or `compose cp` would otherwise reach the wrong one.
+fn check_project(authorizer: &Authorizer, principal: &Principal, labels: &Labels) -> Result<(), ApiError> {
+    let Some(project) = labels.get(LABEL_PROJECT).filter(|_| principal.policy.has_teams()) else {
+        return Ok(());
+    };
+    let state = authorizer.node.cluster.known_state().unwrap_or_default();
+    // After a transfer, containers of the former team may be left.
+    if gantry_planner::application::owner_labels(&state, project).is_some() {
+        return application::check_team(principal, &state, project, team_of(labels));
+    }
+    let is_other =
+        |other: &Labels| other.get(LABEL_PROJECT) == Some(project) && team_of(other) != team_of(labels);
+    let containers = &authorizer.node.engine.containers;
+    match containers.each().map(|it| it.spec.program.labels).find(is_other) {
+        Some(other) => Err(principal.name_in_use("Compose project", project, &other)),
+        None => Ok(()),
+    }
 }
 
 /// Rejects reserved labels, which would let a container impersonate a task or inherit its state.

@@ -6,13 +6,14 @@ use crate::Authorizer;
 use crate::Principal;
 use crate::resource::{Resource, kind_of_service};
 use gantry_http_server::ApiError;
-use gantry_model::container::{MountSource, Spec};
+use gantry_model::container::{MountSource, Port, Spec};
 use gantry_model::http_ingress::all_labels;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{
-    ContainerSpec, GenericResource, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec,
+    ContainerSpec, GenericResource, LABEL_PROJECT, NetworkAttachmentConfig, PublishMode, Service,
+    ServiceMode, ServiceSpec,
 };
-use gantry_model::team::{CONFINED_LABEL, SCHEDULER_LABEL, TEAM_LABEL, team_of};
+use gantry_model::team::{CONFINED_LABEL, Claim, SCHEDULER_LABEL, TEAM_LABEL, team_of};
 use gantry_planner::settings::ServiceSettings;
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find};
@@ -143,6 +144,7 @@ fn contents(
     refusals.finish(checked)?;
     if principal.policy.has_teams() {
         check_aliases(principal, state, spec)?;
+        check_claims(principal, state, spec, old)?;
         check_volume_names(node, principal, state, spec)?;
     }
     Ok(())
@@ -167,6 +169,46 @@ fn check_aliases(principal: &Principal, state: &State, spec: &ServiceSpec) -> Re
         ))),
         None => Ok(()),
     }
+}
+
+/// Checks that a service does not take the Compose project or a port of another team's standalone containers,
+/// which would get a part of its traffic, nor the project of another team's application.
+fn check_claims(
+    principal: &Principal,
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    let claims = |spec: &ServiceSpec| {
+        let project = spec.task_template.container_spec.as_ref().and_then(|it| it.labels.get(LABEL_PROJECT));
+        let ports = spec.ports().iter().filter(|it| it.publish_mode == PublishMode::Ingress);
+        let ports = ports.map(|it| Claim::Port(Port { number: it.published_port, protocol: it.protocol }));
+        Vec::from_iter(ports.chain(project.cloned().map(Claim::Project)))
+    };
+    let (team, kept) = (team_of(&spec.labels), old.map(claims).unwrap_or_default());
+    for claim in claims(spec).into_iter().filter(|claim| !kept.contains(claim)) {
+        let subject = match &claim {
+            Claim::Project(name) if gantry_planner::application::owner_labels(state, name).is_some() => {
+                application::check_team(principal, state, name, team)?;
+                continue;
+            }
+            Claim::Project(name) => format!("the name of Compose project {name}"),
+            Claim::Port(port) => format!("port '{}'", port.number),
+        };
+        let mut all = state.nodes().iter().flat_map(|node| node.claims.iter().map(move |it| (node, it)));
+        if let Some((node, (owner, _))) = all.find(|(_, (owner, own))| *owner != team && own.contains(&claim))
+        {
+            let labels = [(TEAM_LABEL.to_owned(), owner.clone())].into();
+            let mut holder = principal.describe_team(&labels);
+            if principal.is_unlimited() {
+                holder += &format!(", in a container on node {}", node.description.hostname);
+            }
+            return Err(ApiError::conflict(format!(
+                "{subject} is already in use by {holder}. Choose another one"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that no other team's service has a new volume of `spec`, which this node cannot see. The service

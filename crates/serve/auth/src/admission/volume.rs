@@ -12,7 +12,7 @@ use gantry_model::container::Mount;
 use gantry_model::task_volume::{FILESYSTEM_OPTION, SIZE_LABEL};
 use gantry_model::team::{TEAM_LABEL, team_of};
 use gantry_planner::{State, cluster_volume};
-use gantry_rbac::{Kind, Labels, Limit, Operation, Verb};
+use gantry_rbac::{Kind, Labels, Operation, Verb};
 
 /// Admits `volume create`, which may also return an existing volume.
 ///
@@ -34,22 +34,11 @@ pub fn create(
     check_no_reservation(principal, &request.labels, &request.options)?;
     let host = Admission::new(authorizer, principal, &request.labels);
     driver(host, &request.driver, &request.options)?;
-    check_limit(authorizer, host, name)?;
     let Ok(known) = authorizer.node.engine.volumes.get(name) else { return Ok(()) };
     if team_of(&known.labels) != team_of(&request.labels) {
         return Err(principal.name_in_use("volume", name, &known.labels));
     }
     principal.require(&Operation::new(Verb::Create, Kind::Volume, name, &known.labels))
-}
-
-/// Checks that the team may have the local volume `name`, if that is new.
-pub(super) fn check_limit(authorizer: &Authorizer, host: Admission<'_>, name: &str) -> Result<(), ApiError> {
-    let volumes = &authorizer.node.engine.volumes;
-    if volumes.get(name).is_ok() {
-        return Ok(());
-    }
-    let existing = || volumes.list(&Default::default()).into_iter().flatten().map(|it| it.labels);
-    host.check_another(Limit::Objects, "volumes on this node", existing)
 }
 
 /// Rejects a reservation of disk space outside a service, where neither a quota nor the node's capacity would
