@@ -21,7 +21,8 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a team at its limits on a node harms only itself", limits),
     full("no container joins an application's network that is not attachable", not_attachable),
     full("a grant on one application covers its bindings, alerts and charts", one_application),
-    full("no team takes another's alias, volume name, Compose project or port", taken_names),
+    full("no team takes another's DNS name on a shared network", dns_names),
+    full("no team takes another's volume name, Compose project or port", taken_names),
     full("an application's images and volumes are its own, whoever deploys it", several_applications),
     full("an application is transferred with all that it owns, also on a node that is down", transfer),
     full("random work of one team changes nothing for the others but which names are free", noninterference),
@@ -366,16 +367,56 @@ fn one_application(site: &Fixture) {
     has(&own.get("gantry/history").expect_err("a refusal"), &["read,kind=system"]);
 }
 
+fn dns_names(site: &Fixture) {
+    let (root, guest) = (site.cli(1), member(site, "guest"));
+    root.ok("network create -d overlay --attachable own");
+    for (network, driver) in [("cluster", "overlay --attachable"), ("local", "bridge")] {
+        root.ok(&format!("network create -d {driver} {network}"));
+        root.ok(&format!("team update guest --allow-add use,kind=network,team=default,name={network}"));
+    }
+    root.ok(&format!("run -d --name database --network own --network-alias db {IMAGE}"));
+    guest
+        .ok(&format!("service create --no-resolve-image --name db --network name=cluster,alias=web {IMAGE}"));
+    let address = |client: &Docker, from: &str, name: &str| {
+        let ping = client.try_run(["exec", from, "busybox", "ping", "-c1", "-W1", name]).out;
+        ping.split(['(', ')']).nth(1).map(str::to_owned)
+    };
+    let resolved = |client: &Docker, from: &str, name: &str| {
+        wait::until(&format!("{from} resolves {name}"), WAIT_TIMEOUT, || {
+            address(client, from, name).ok_or_else(|| "it is unknown".to_owned())
+        })
+    };
+    for network in ["cluster", "local"] {
+        let (client, squatter) = (format!("client-{network}"), format!("api.{network}"));
+        root.ok(&format!(
+            "run -d --name {client} --network {network} --network-alias api --network own {IMAGE}"
+        ));
+        guest.ok(&format!(
+            "run -d --name {squatter} -h database --network {network} --network-alias api --network-alias cache {IMAGE}"
+        ));
+        let own = resolved(&root, &client, "cache.guest.internal");
+        assert_eq!(resolved(&guest, &squatter, "cache"), own);
+        assert_eq!(resolved(&guest, &squatter, &client), resolved(&root, &client, &squatter));
+        // Several addresses of a name are rotated.
+        for name in ["api", "api", "database", "database"] {
+            assert_ne!(resolved(&root, &client, name), own, "{name}");
+        }
+        assert_eq!(resolved(&root, &client, "db"), resolved(&root, &client, "database"));
+    }
+    let vip = resolved(&root, "client-cluster", "db.guest.internal");
+    assert_eq!(resolved(&guest, "api.cluster", "web"), vip);
+    site.cli(2).ok(&format!("run -d --name far --network cluster {IMAGE}"));
+    assert_eq!(resolved(&site.cli(2), "far", "web.guest.internal"), vip);
+    assert_ne!(resolved(&site.cli(2), "far", "api"), resolved(&site.cli(2), "far", "api.guest.internal"));
+}
+
 fn taken_names(site: &Fixture) {
     let (root, guest) = (site.cli(1), member(site, "guest"));
     let create = |flags: &str| format!("{SERVICE} --replicas 0 {flags} {IMAGE}");
     root.ok("network create -d overlay proxy");
     root.ok("team update guest --allow-add use,kind=network,team=default,name=proxy");
     root.ok(&create("--name database --network name=proxy,alias=db --mount src=rows,dst=/d"));
-    guest.ok(&create("--name aliased --network name=proxy,alias=database"));
-    let networks = guest.ok("service inspect -f {{.Spec.TaskTemplate.Networks}} aliased");
-    assert!(!networks.contains("database"), "{networks}");
-    has(&guest.fails(&create("--name db --network proxy")).err, &["db is already in use by another team"]);
+    guest.ok(&create("--name aliased --network proxy"));
     has(&guest.fails(&create("--name reader --mount src=rows,dst=/d")).err, &["volume rows is in use"]);
     for line in [create("-p 80:80"), format!("create -p 440-450:80 {IMAGE}")] {
         has(

@@ -44,6 +44,9 @@ pub struct Endpoint {
     pub mac: String,
     /// DNS names that resolve to this endpoint.
     pub names: Vec<String>,
+    /// The suffix of the names (see [`crate::team::dns_suffix`]). The container's own lookups try it first.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub suffix: String,
     /// DNS aliases for other containers, visible only to this container.
     #[serde(default)]
     pub links: BTreeMap<String, String>,

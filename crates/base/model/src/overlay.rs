@@ -92,6 +92,9 @@ pub struct ServiceVip {
     /// Additional DNS names.
     #[serde(default)]
     pub aliases: Vec<String>,
+    /// Whether only the aliases resolve, because the network is another team's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hides_name: bool,
     /// The service's virtual IP addresses. If the service uses `endpoint_mode: dnsrr`, the list is empty and
     /// the service name resolves directly to the backend addresses.
     pub vips: Vec<IpAddr>,
@@ -105,6 +108,13 @@ pub struct ServiceVip {
     /// connections until a task is available.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wakes: bool,
+}
+
+impl ServiceVip {
+    /// Returns the DNS names. Reverse lookups return the first one.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        (!self.hides_name).then_some(&self.name).into_iter().chain(&self.aliases).map(String::as_str)
+    }
 }
 
 /// The routing mesh: the ports published on every node and the tasks behind them.

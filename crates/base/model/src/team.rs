@@ -43,6 +43,12 @@ pub fn set_team(labels: &mut BTreeMap<String, String>, team: &str) {
     };
 }
 
+/// Returns the suffix, with its leading dot, of the DNS names that `team` has on a network of `owner`. It is
+/// empty on the team's own networks. With it, a team cannot take a name that another one looks up.
+pub fn dns_suffix(team: &str, owner: &str) -> String {
+    if team == owner { String::new() } else { format!(".{}.internal", team.to_ascii_lowercase()) }
+}
+
 /// Returns the labels that name an object's team and application.
 pub fn owner_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     [TEAM_LABEL, LABEL_STACK]

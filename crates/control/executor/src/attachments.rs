@@ -53,6 +53,7 @@ impl ClusterNetworks {
         &self,
         network: &str,
         container: &ContainerId,
+        team: Option<String>,
         names: Vec<String>,
         wanted: &EndpointSpec,
     ) -> Result<Option<ClusterAttachment>, Cause> {
@@ -66,6 +67,7 @@ impl ClusterNetworks {
             network: network.to_owned(),
             container_id: container.into(),
             names,
+            team,
             address: text(asked(IpFamily::V4)),
             ipv6_address: text(asked(IpFamily::V6)),
             ..AttachRequest::default()
@@ -98,10 +100,11 @@ impl NetworkSource for ClusterNetworks {
         &'a self,
         network: &'a str,
         container: &'a ContainerId,
+        team: Option<String>,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
     ) -> BoxFuture<'a, Result<Option<ClusterAttachment>, Cause>> {
-        Box::pin(self.ask(network, container, names, wanted))
+        Box::pin(self.ask(network, container, team, names, wanted))
     }
 
     fn rename<'a>(

@@ -20,11 +20,12 @@ use std::sync::Arc;
 /// Provides attachments to cluster networks, which are not defined locally.
 pub trait NetworkSource: Send + Sync + 'static {
     /// Attaches a container to a network given by name or ID, and registers the network with [`Networks`].
-    /// Returns `None` if the network does not exist.
+    /// `team` is `None` for the default team. Returns `None` if the network does not exist.
     fn attach<'a>(
         &'a self,
         network: &'a str,
         container: &'a ContainerId,
+        team: Option<String>,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
     ) -> BoxFuture<'a, std::result::Result<Option<ClusterAttachment>, Cause>>;

@@ -471,7 +471,8 @@ impl Networks {
                 let asked = record.spec.networks.iter().find(|asked| {
                     asked.network == endpoint.network_id.as_str() || asked.network == endpoint.network_name
                 });
-                endpoint.names = dns_names(&record.spec, &asked.cloned().unwrap_or_default());
+                endpoint.names =
+                    dns_names(&record.spec, &asked.cloned().unwrap_or_default(), &endpoint.suffix);
             }
             self.store.keep_sandbox(&record)?;
             inner.sandboxes.insert(id.clone(), record);

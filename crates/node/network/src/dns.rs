@@ -399,7 +399,7 @@ fn zone_changes(old: &ClusterNetworks, new: &ClusterNetworks) -> BTreeMap<Networ
 
 /// Returns whether container names resolve on a network. As in Docker, container names do not resolve on the
 /// predefined networks.
-fn is_named(network: &str) -> bool {
+pub(crate) fn is_named(network: &str) -> bool {
     !matches!(network, "bridge" | "none" | "host")
 }
 
@@ -410,6 +410,7 @@ fn presence(record: &crate::store::EndpointRecord) -> EndpointNames {
         network_name: e.network_name.clone(),
         addresses: e.ips().collect(),
         names: e.names.clone(),
+        suffix: e.suffix.clone(),
         links: e
             .links
             .iter()

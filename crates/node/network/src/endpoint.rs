@@ -15,6 +15,7 @@ use crate::store::{EndpointRecord, PortRecord, SandboxRecord};
 use gantry_linux::netlink::link::{Mac, Port};
 use gantry_model::id::{EndpointId, NetworkId};
 use gantry_model::overlay::{IpFamily, OverlayNetwork, Subnet, Transport};
+use gantry_model::team::{DEFAULT_TEAM, dns_suffix, team_of};
 use std::net::IpAddr;
 
 /// An endpoint that is planned but not yet created.
@@ -97,30 +98,35 @@ impl Networks {
         wanted: &Attachment,
     ) -> Result<PlannedEndpoint> {
         let container = &record.spec;
-        let base = |network_id: &NetworkId, network_name: &str, prefix: &str| -> Result<Endpoint> {
-            if record.endpoints.iter().any(|e| e.endpoint.network_id == *network_id) {
-                let (container, network) = (container.name.clone(), network_name.to_owned());
-                return Err(NetworkError::AlreadyConnected { container, network });
-            }
-            Ok(Endpoint {
-                id: EndpointId::from_random(random_bytes()?),
-                network_id: network_id.clone(),
-                network_name: network_name.to_owned(),
-                interface: interface(record, wanted, prefix)?,
-                addresses: Vec::new(),
-                mac: String::new(),
-                names: dns_names(container, wanted),
-                links: wanted.links.clone(),
-                priority: wanted.priority,
-            })
-        };
+        let base =
+            |network_id: &NetworkId, network_name: &str, owner: &str, prefix: &str| -> Result<Endpoint> {
+                if record.endpoints.iter().any(|e| e.endpoint.network_id == *network_id) {
+                    let (container, network) = (container.name.clone(), network_name.to_owned());
+                    return Err(NetworkError::AlreadyConnected { container, network });
+                }
+                let team = wanted.team.as_deref().filter(|_| crate::dns::is_named(network_name));
+                let suffix = dns_suffix(team.unwrap_or(owner), owner);
+                Ok(Endpoint {
+                    id: EndpointId::from_random(random_bytes()?),
+                    network_id: network_id.clone(),
+                    network_name: network_name.to_owned(),
+                    interface: interface(record, wanted, prefix)?,
+                    addresses: Vec::new(),
+                    mac: String::new(),
+                    names: dns_names(container, wanted, &suffix),
+                    suffix,
+                    links: wanted.links.clone(),
+                    priority: wanted.priority,
+                })
+            };
         let local = match find(inner, &wanted.network) {
             Ok(local) => local.clone(),
             Err(NetworkError::NotFound(_)) => {
                 let Some(network) = self.overlay.network(&wanted.network) else {
                     return Err(NetworkError::NotFound(wanted.network.clone()));
                 };
-                let endpoint = base(&network.id, &network.name, "eth")?;
+                let owner = network.team.as_deref().unwrap_or(DEFAULT_TEAM);
+                let endpoint = base(&network.id, &network.name, owner, "eth")?;
                 return self.plan_overlay(inner, endpoint, &network, wanted);
             }
             Err(error) => return Err(error),
@@ -133,7 +139,8 @@ impl Networks {
                 network.spec.name, network.spec.driver
             )));
         }
-        let mut endpoint = base(&network.id, &network.spec.name, options::prefix(&network.spec)?)?;
+        let owner = team_of(&network.spec.labels);
+        let mut endpoint = base(&network.id, &network.spec.name, owner, options::prefix(&network.spec)?)?;
         let wiring = local.driven.wiring(!container.publish.is_empty())?;
         let own = container.sysctls.iter().map(|(name, value)| (name.clone(), value));
         let of_endpoint =
@@ -318,7 +325,7 @@ pub(crate) fn interface(record: &SandboxRecord, wanted: &Attachment, prefix: &st
 }
 
 /// Returns a container's DNS names on a network.
-pub(crate) fn dns_names(container: &SandboxSpec, wanted: &Attachment) -> Vec<String> {
+pub(crate) fn dns_names(container: &SandboxSpec, wanted: &Attachment, suffix: &str) -> Vec<String> {
     let short = container.id.short().to_owned();
     let mut names = Vec::new();
     for name in std::iter::once(&container.name).chain(&wanted.names).chain([&short, &container.hostname]) {
@@ -326,6 +333,7 @@ pub(crate) fn dns_names(container: &SandboxSpec, wanted: &Attachment) -> Vec<Str
             names.push(name.clone());
         }
     }
+    names.iter_mut().for_each(|name| name.push_str(suffix));
     names
 }
 

@@ -60,6 +60,8 @@ pub struct Attachment {
     pub mac: Option<String>,
     /// DNS names in addition to the container's name and short ID, from `--network-alias` and services.
     pub names: Vec<String>,
+    /// The container's team, which decides the suffix of its DNS names. `None` for no suffix.
+    pub team: Option<String>,
     /// Link aliases visible only to this container. `--link db:database` maps `database` to `db`.
     pub links: BTreeMap<String, String>,
     /// Gateway priority. The network with the highest value provides the default route.

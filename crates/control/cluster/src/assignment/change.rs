@@ -130,6 +130,7 @@ mod tests {
             vips: vec![address(2 * n)],
             backends: vec![address(2 * n + 1)],
             leaving: vec![],
+            hides_name: false,
             wakes: false,
         }
     }

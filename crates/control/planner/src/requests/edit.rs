@@ -214,6 +214,8 @@ fn task_ports(spec: &ServiceSpec) -> (Vec<&PortConfig>, bool) {
 /// A request to attach a standalone container to a cluster network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AttachmentRequest {
+    /// The team of the container.
+    pub team: String,
     /// The network to join.
     pub network: NetworkId,
     /// The container to attach.
@@ -243,8 +245,11 @@ pub fn attachment(id: TaskId, node: NodeId, request: AttachmentRequest, now: Tim
         runtime: Some(TaskRuntime::Attachment),
         ..TaskSpec::default()
     };
+    let mut service_labels = Default::default();
+    gantry_model::team::set_team(&mut service_labels, &request.team);
     Task {
         id,
+        service_labels,
         name: request.names.into_iter().next().unwrap_or_default(),
         spec: spec.into(),
         node_id: node,

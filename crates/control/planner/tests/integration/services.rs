@@ -428,6 +428,7 @@ fn an_attachment_gets_its_address_on_its_node_and_goes_when_its_container_has_go
     let mut world = World::new(2);
     let network = world.create_network("front", gantry_model::network::NetworkSpec::default());
     let request = gantry_planner::edit::AttachmentRequest {
+        team: "default".into(),
         network: network.clone(),
         container_id: ReportedContainerId::parse("c1").expect("an id"),
         names: vec!["shell".into(), "sh".into()],

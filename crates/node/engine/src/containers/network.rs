@@ -11,7 +11,8 @@ use crate::sandboxes::ClusterAttachment;
 use gantry_model::container::{HostAddress, NetworkMode};
 use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership};
 use gantry_model::id::{NetworkId, SandboxId};
-use gantry_network::{DnsSettings, Sandbox, SandboxSpec};
+use gantry_model::team::{TEAM_LABEL, team_of};
+use gantry_network::{Attachment, DnsSettings, Sandbox, SandboxSpec};
 use std::cmp::Reverse;
 use std::path::PathBuf;
 
@@ -85,7 +86,7 @@ impl Containers {
             if let Some(kept) = container.record().networks.get_mut(name) {
                 kept.network_id.clone_from(&membership.network_id);
             }
-            networks.push(attachment(name, &membership)?);
+            networks.push(team_attachment(record, name, &membership)?);
         }
         self.claim_addresses(record, &mut networks);
         let sysctls = record.spec.sysctls.iter().filter(|(key, _)| key.starts_with("net."));
@@ -123,7 +124,8 @@ impl Containers {
         let unknown = || Error::NoSuchNetwork(name.to_owned());
         let Some(source) = self.sandboxes.source() else { return Err(unknown()) };
         let names = cluster_dns_names(record, &membership.wanted);
-        let given = source.attach(reference, &container.id, names, &membership.wanted).await;
+        let team = record.spec.program.labels.get(TEAM_LABEL).cloned();
+        let given = source.attach(reference, &container.id, team, names, &membership.wanted).await;
         let ClusterAttachment { network_id, addresses } =
             given.map_err(Error::Attachment)?.ok_or_else(unknown)?;
         membership.network_id = network_id;
@@ -363,7 +365,7 @@ impl Containers {
         let given = self.attach_cluster_network(&container, &record, &name, membership.clone()).await?;
         let membership = Membership { network_id: given.network_id.clone(), ..membership };
         if container.run().is_some() {
-            let mut place = attachment(&name, &given)?;
+            let mut place = team_attachment(&record, &name, &given)?;
             self.claim_addresses(&record, std::slice::from_mut(&mut place));
             let (endpoint, sandbox) = self.sandboxes.connect(&SandboxId::from(&container.id), place).await?;
             {
@@ -450,6 +452,11 @@ impl Containers {
         }
         Ok(())
     }
+}
+
+fn team_attachment(record: &Record, name: &str, membership: &Membership) -> Result<Attachment> {
+    let team = Some(team_of(&record.spec.program.labels).to_owned());
+    Ok(Attachment { team, ..attachment(name, membership)? })
 }
 
 /// Fails if the container is in a shared sandbox. The networks of such a container must not be changed,

@@ -21,6 +21,7 @@ impl NetworkSource for Cluster {
         &'a self,
         network: &'a str,
         _container: &'a ContainerId,
+        _team: Option<String>,
         names: Vec<String>,
         _wanted: &'a EndpointSpec,
     ) -> BoxFuture<'a, std::result::Result<Option<ClusterAttachment>, Cause>> {
@@ -133,10 +134,11 @@ impl NetworkSource for ById {
         &'a self,
         _network: &'a str,
         container: &'a ContainerId,
+        team: Option<String>,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
     ) -> BoxFuture<'a, std::result::Result<Option<ClusterAttachment>, Cause>> {
-        self.0.attach("far", container, names, wanted)
+        self.0.attach("far", container, team, names, wanted)
     }
 
     fn rename<'a>(

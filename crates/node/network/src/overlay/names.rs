@@ -26,7 +26,7 @@ pub fn change(old: &OverlayNetwork, new: &OverlayNetwork) -> ZoneChange {
         addresses.extend(endpoint.addresses.iter().copied());
     }
     for service in differing(&old.services, &new.services) {
-        names.extend(names_of(service).map(lower));
+        names.extend(service.names().map(lower));
         addresses.extend(service.vips.iter().copied());
     }
     if names.is_empty() && addresses.is_empty() {
@@ -74,10 +74,6 @@ fn lower(name: &str) -> Cow<'_, str> {
     }
 }
 
-fn names_of(service: &ServiceVip) -> impl Iterator<Item = &str> {
-    std::iter::once(&service.name).chain(&service.aliases).map(String::as_str)
-}
-
 /// Builds part of a network's DNS zone. `is_named` selects the names to include, and `has` selects the
 /// addresses that get reverse records.
 fn part(network: &OverlayNetwork, is_named: impl Fn(&str) -> bool, has: impl Fn(&IpAddr) -> bool) -> Zone {
@@ -115,7 +111,7 @@ fn add_service(
     has: &impl Fn(&IpAddr) -> bool,
 ) {
     let answer = if service.vips.is_empty() { &service.backends } else { &service.vips };
-    for name in names_of(service).filter(|name| is_named(name)) {
+    for name in service.names().filter(|name| is_named(name)) {
         for (called, answer) in
             [(name.to_owned(), answer), (format!("{TASKS_PREFIX}{name}"), &service.backends)]
         {
@@ -129,7 +125,8 @@ fn add_service(
         }
     }
     let own = service.vips.iter().filter(|vip| has(vip));
-    zone.reverse.extend(own.map(|vip| (*vip, format!("{}.{network}", service.name))));
+    let first = service.names().next().unwrap_or_default();
+    zone.reverse.extend(own.map(|vip| (*vip, format!("{first}.{network}"))));
 }
 
 #[cfg(test)]
@@ -159,6 +156,7 @@ mod tests {
             vips: if n == 0 { vec![] } else { vec![address(n)] },
             backends: backends.iter().map(|n| address(*n)).collect(),
             leaving: vec![],
+            hides_name: false,
             wakes: false,
         }
         .into()

@@ -335,6 +335,7 @@ mod tests {
             vips: vec![vip],
             backends,
             leaving,
+            hides_name: false,
             wakes: false,
         };
         (vip, Backends(service.into()))

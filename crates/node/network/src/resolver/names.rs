@@ -111,10 +111,11 @@ impl Names {
                 .strip_suffix(&place.network_name.to_ascii_lowercase())
                 .and_then(|rest| rest.strip_suffix('.'));
             let link = place.links.get(&name).map(String::as_str);
-            found = [link, Some(name.as_str()), bare]
-                .into_iter()
-                .flatten()
-                .find_map(|name| self.own(place, name).or_else(|| self.in_network(&place.network, name)));
+            let find = |name: &str| self.own(place, name).or_else(|| self.in_network(&place.network, name));
+            found = [link, Some(name.as_str()), bare].into_iter().flatten().find_map(|name| {
+                let of_team = (!place.suffix.is_empty()).then(|| find(&format!("{name}{}", place.suffix)));
+                of_team.flatten().or_else(|| find(name))
+            });
             if found.is_some() {
                 break;
             }
@@ -184,6 +185,7 @@ mod tests {
                 network_name: format!("{network}-name"),
                 addresses: vec![four(last), six(last)],
                 names: names.iter().map(|name| (*name).to_owned()).collect(),
+                suffix: String::new(),
                 links: BTreeMap::new(),
             }],
             servers: vec![],

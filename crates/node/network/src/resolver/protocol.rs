@@ -9,7 +9,7 @@ use std::net::IpAddr;
 /// The resolver's helper process identity. Increment the version suffix whenever the protocol or behavior
 /// changes.
 pub const IDENTITY: Identity =
-    Identity { name: "resolver", version: concat!(env!("CARGO_PKG_VERSION"), "-7") };
+    Identity { name: "resolver", version: concat!(env!("CARGO_PKG_VERSION"), "-8") };
 
 /// A request from the daemon to the resolver.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -71,6 +71,9 @@ pub struct EndpointNames {
     pub addresses: Vec<IpAddr>,
     /// The endpoint's DNS names. Reverse lookups return the first one.
     pub names: Vec<String>,
+    /// The lowercase suffix of the names. The sandbox's lookups try it first.
+    #[serde(default)]
+    pub suffix: String,
     /// Lowercase link aliases visible only to this sandbox, mapped to their target containers.
     #[serde(default)]
     pub links: BTreeMap<String, String>,

@@ -82,6 +82,7 @@ impl Cluster {
             vips: vec![VIP.into(), VIP_6.into()],
             backends: self.backends.iter().flat_map(|last| ips(*last)).collect(),
             leaving: vec![],
+            hides_name: false,
             wakes: false,
         };
         let node = |(position, index): (usize, &u16)| {

@@ -26,6 +26,7 @@ fn state(backend: u8) -> OverlayState {
         vips: vec![ip(2)],
         backends: vec![ip(backend)],
         leaving: vec![],
+        hides_name: false,
         wakes: false,
     };
     OverlayState {

@@ -143,32 +143,10 @@ fn contents(
         .and_then(|()| admit_template(host, state, spec));
     refusals.finish(checked)?;
     if principal.policy.has_teams() {
-        check_aliases(principal, state, spec)?;
         check_claims(principal, state, spec, old)?;
         check_volume_names(node, principal, state, spec)?;
     }
     Ok(())
-}
-
-/// Checks that the name of a service is not the alias of another team's service on a shared network.
-fn check_aliases(principal: &Principal, state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
-    let hides = |one: &ServiceSpec, other: &ServiceSpec| {
-        let names = one.task_template.container_spec.iter().map(|it| &it.container_name).chain([&one.name]);
-        let is_joined = |it: &&NetworkAttachmentConfig| {
-            it.target != "bridge" && one.effective_networks().iter().any(|own| own.target == it.target)
-        };
-        let mut aliases = other.effective_networks().iter().filter(is_joined).flat_map(|it| &it.aliases);
-        aliases.find(|alias| names.clone().any(|name| name.eq_ignore_ascii_case(alias))).cloned()
-    };
-    let all = state.services().iter().map(|it| &it.spec);
-    let mut others = all.filter(|it| team_of(&it.labels) != team_of(&spec.labels));
-    match others.find_map(|other| Some((other, hides(spec, other).or_else(|| hides(other, spec))?))) {
-        Some((other, name)) => Err(ApiError::conflict(format!(
-            "the name {name} is already in use by {} on a shared network. Choose another one",
-            principal.describe_team(&other.labels)
-        ))),
-        None => Ok(()),
-    }
 }
 
 /// Checks that a service does not take the Compose project or a port of another team's standalone containers,
@@ -556,11 +534,6 @@ fn join(host: Admission<'_>, state: &State, config: &mut NetworkAttachmentConfig
         reference => {
             let resource = Resource::network(&find::network(state, reference).map_err(refused)?.network);
             host.require(&resource.operation(Verb::Use))?;
-            // An alias could take the clients of one of the owner's services. Compose always sets one, so a
-            // refusal would rule out shared networks.
-            if team_of(&resource.labels) != host.team() {
-                config.aliases.clear();
-            }
             config.target = resource.id;
             Ok(())
         }

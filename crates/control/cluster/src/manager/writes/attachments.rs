@@ -28,6 +28,7 @@ pub async fn attach(manager: &Manager, request: AttachRequest) -> Result<Reply> 
             return Ok((change.into_iter().collect(), (known.id.clone(), network)));
         }
         let wanted = edit::AttachmentRequest {
+            team: request.team.clone().unwrap_or_else(|| gantry_model::team::DEFAULT_TEAM.to_owned()),
             network: network.network.id.clone(),
             container_id: request.container_id.clone(),
             names: request.names.clone(),

@@ -18,6 +18,7 @@ use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip, wiregua
 use gantry_model::service::Service;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
+use gantry_model::team::{dns_suffix, team_of};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
@@ -127,7 +128,8 @@ fn member_endpoints(state: &State, service: &Service, network: &NetworkId) -> Ve
         return Vec::new();
     };
     let aliases = aliases_in(state, service, stored).unwrap_or_default();
-    let endpoint = |own: member::MemberEndpoint<'_>| {
+    let endpoint = |mut own: member::MemberEndpoint<'_>| {
+        qualify(state, &service.spec.labels, network, &mut own.names);
         Some(OverlayEndpoint {
             addresses: own.addresses.iter().filter_map(|address| address_of(address)).collect(),
             node_address: tunnel_address(state, own.node, network)?,
@@ -221,7 +223,7 @@ impl<'s> Changes<'s> {
             let before = find(&seen.services, |service| service.name.cmp(name)).ok();
             let before = before.map(|place| &*seen.services[place]);
             if before.map(|before| &before.aliases) != now.as_ref().map(|now| &now.aliases) {
-                called.extend(before.into_iter().chain(now).flat_map(names_of));
+                called.extend(before.into_iter().chain(now).flat_map(ServiceVip::names));
             }
         }
         let renamed = !called.is_empty();
@@ -319,12 +321,15 @@ fn replace<K: Ord, T: PartialEq>(
     changed
 }
 
-fn names_of(service: &ServiceVip) -> impl Iterator<Item = &str> {
-    service.aliases.iter().chain([&service.name]).map(String::as_str)
+/// Appends the suffix that the team in `labels` has on a network to each of `names`.
+fn qualify(state: &State, labels: &BTreeMap<String, String>, network: &NetworkId, names: &mut [String]) {
+    let Some(network) = state.network(network) else { return };
+    let suffix = dns_suffix(team_of(labels), team_of(&network.network.spec.labels));
+    names.iter_mut().for_each(|name| name.push_str(&suffix));
 }
 
 fn names_of_services(services: &[Shared<ServiceVip>]) -> HashSet<&str> {
-    services.iter().flat_map(|service| names_of(service)).collect()
+    services.iter().flat_map(|service| service.names()).collect()
 }
 
 /// Builds a task's endpoint on a network. `taken` lists the DNS names reserved for services.
@@ -338,7 +343,11 @@ fn endpoint(
         return None;
     }
     let (addresses, node_address) = location_of(state, task, network)?;
-    let names_of = |task: &Task| endpoint_names(state, task, network, taken);
+    let names_of = |task: &Task| {
+        let mut names = endpoint_names(state, task, network, taken);
+        qualify(state, &task.service_labels, network, &mut names);
+        names
+    };
     let mut names: Vec<String> = match task.shared_sandbox() {
         Some(_) => in_shared_sandbox_of(state, task).into_iter().flat_map(names_of).collect(),
         None => return Some(OverlayEndpoint { addresses, node_address, names: names_of(task) }),
@@ -404,7 +413,13 @@ fn aliases_in(state: &State, service: &Service, network: &ClusterNetwork) -> Opt
 fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Option<ServiceVip> {
     let id = &network.network.id;
     let is_listed = !job::is_transient(&service.spec) && !network.network.spec.ingress;
-    let aliases = aliases_in(state, service, network).filter(|_| is_listed)?;
+    let mut aliases = aliases_in(state, service, network).filter(|_| is_listed)?;
+    let hides_name = team_of(&service.spec.labels) != team_of(&network.network.spec.labels);
+    if hides_name {
+        aliases.retain(|alias| *alias != service.spec.name);
+        aliases.insert(0, service.spec.name.clone());
+        qualify(state, &service.spec.labels, id, &mut aliases);
+    }
     let vips = service.endpoint.virtual_ips.iter().filter(|vip| vip.network_id == *id);
     let (mut backends, mut starting, mut leaving) = (Vec::new(), Vec::new(), Vec::new());
     let mut fallback = Vec::new();
@@ -438,6 +453,7 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
         service_id: service.id.clone(),
         name: service.spec.name.clone(),
         aliases,
+        hides_name,
         vips: vips.filter_map(|vip| address_of(&vip.addr)).collect(),
         backends,
         leaving,
