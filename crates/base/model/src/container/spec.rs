@@ -116,12 +116,17 @@ pub struct Spec {
 impl Spec {
     /// Returns the containers whose namespaces or volumes this one shares.
     pub fn joined_containers(&self) -> impl Iterator<Item = &String> {
+        self.namespace_owners().chain(self.volumes_from.iter().map(|from| &from.container))
+    }
+
+    /// Returns the containers whose namespaces this one shares.
+    pub fn namespace_owners(&self) -> impl Iterator<Item = &String> {
         let namespaces = [
             if let NetworkMode::Container(other) = &self.network { Some(other) } else { None },
             if let PidMode::Container(other) = &self.pid { Some(other) } else { None },
             if let Some(IpcMode::Container(other)) = &self.ipc { Some(other) } else { None },
         ];
-        namespaces.into_iter().flatten().chain(self.volumes_from.iter().map(|from| &from.container))
+        namespaces.into_iter().flatten()
     }
 
     /// Returns whether a container that shares this one's namespaces or volumes could reach the host through

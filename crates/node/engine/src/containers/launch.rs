@@ -100,10 +100,13 @@ impl Containers {
     }
 
     async fn begin(&self, container: &Arc<Container>) -> Result<(Namespaces, SpawnedMonitor)> {
-        let shared_sandbox = container.record().spec.shared_sandbox.clone();
-        if let Some(shared_sandbox) = &shared_sandbox {
+        let spec = container.record().spec.clone();
+        // Since the container was created, the others may have changed their team or been replaced.
+        if !container.record().is_transient() {
+            self.check_joined(&spec, spec.namespace_owners())?;
+        }
+        if let Some(shared_sandbox) = &spec.shared_sandbox {
             // The monitor inherits the sockets, so the network must be set up first.
-            let spec = container.record().spec.clone();
             self.check_users(&spec)?;
             let network = self.begin_network(container, None).await?;
             let sockets = self.sockets_of(container, shared_sandbox, network.netns.clone()).await?;

@@ -11,6 +11,7 @@ use crate::sandboxes::ClusterAttachment;
 use gantry_model::container::{HostAddress, NetworkMode};
 use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership};
 use gantry_model::id::{NetworkId, SandboxId};
+use gantry_model::network::NetworkSpec;
 use gantry_model::team::{TEAM_LABEL, team_of};
 use gantry_network::{Attachment, DnsSettings, Sandbox, SandboxSpec};
 use std::cmp::Reverse;
@@ -143,13 +144,9 @@ impl Containers {
         checked.map(|()| membership)
     }
 
-    fn check_network_team(
-        &self,
-        record: &Record,
-        network: &gantry_model::network::NetworkSpec,
-    ) -> Result<()> {
+    fn check_network_team(&self, record: &Record, network: &NetworkSpec) -> Result<()> {
         // A build step has no labels, and has been admitted on this node.
-        if record.is_transient() || matches!(network.name.as_str(), "bridge" | "host" | "none") {
+        if record.is_transient() || is_predefined(network) {
             return Ok(());
         }
         self.context.teams.check(&record.spec.program.labels, "network", &network.name, &network.labels)
@@ -452,6 +449,11 @@ impl Containers {
         }
         Ok(())
     }
+}
+
+/// Returns whether every node has the network, which then belongs to no team.
+pub(super) fn is_predefined(network: &NetworkSpec) -> bool {
+    matches!(network.name.as_str(), "bridge" | "host" | "none")
 }
 
 fn team_attachment(record: &Record, name: &str, membership: &Membership) -> Result<Attachment> {

@@ -2,13 +2,17 @@
 //! [`crate::teams`]).
 
 use super::Containers;
+use super::endpoints::TASK_LABEL;
+use super::network::is_predefined;
 use crate::error::{Conflict, Result, rejected};
+use crate::record::Record;
 use gantry_model::container::{MountSource, Spec};
 use gantry_model::team::{CONFINED_LABEL, Transfer, set_team, team_of};
 
 impl Containers {
     /// Applies `transfers`, which must be in order, to the containers that existed at their time. Then kills
-    /// those of the former teams that have a transferred volume, which must have its new team already.
+    /// those of the former teams that use a transferred volume, network or container. The volumes and
+    /// networks must have their new team already.
     ///
     /// # Errors
     ///
@@ -41,13 +45,54 @@ impl Containers {
             self.index.save(&container).await.inspect_err(|_| set(team_of(&old)))?;
         }
         for container in self.index.all() {
-            let mounts = container.record().mounts.clone();
-            let has_lost = mounts.iter().any(|mount| {
-                matches!(&mount.source, MountSource::Volume { name, labels, .. } if self.volumes.is_transferred(name, labels, transfers))
-            });
+            let record = container.record().clone();
             // It may not be running.
-            if has_lost && self.kill(container.id.as_str(), None).await.is_ok() {
-                tracing::warn!(container = %container.id, "killed a container whose volume was transferred to another team");
+            if self.has_lost_access(&record, transfers)
+                && self.kill(container.id.as_str(), None).await.is_ok()
+            {
+                tracing::warn!(container = %container.id, "killed a container that uses an application of another team");
+            }
+        }
+        Ok(())
+    }
+
+    fn has_lost_access(&self, record: &Record, transfers: &[Transfer]) -> bool {
+        let own = &record.spec.program.labels;
+        let is_taken = |kind, name: &str, labels: &_| {
+            transfers.iter().any(|it| it.from == team_of(own) && it.to == team_of(labels))
+                && self.context.teams.check(own, kind, name, labels).is_err()
+        };
+        let has_volume = record.mounts.iter().any(|mount| {
+            matches!(&mount.source, MountSource::Volume { name, labels, .. } if self.volumes.is_transferred(name, labels, transfers))
+        });
+        let mut owners = record.spec.namespace_owners().filter_map(|name| self.index.find(name).ok());
+        let all = self.sandboxes.networks();
+        let mut networks = record.networks.values().filter_map(|it| {
+            all.inspect(it.network_id.as_str()).ok().or_else(|| all.overlay_network(&it.network_id))
+        });
+        // The managers refuse a transfer after which a service would lose access.
+        let is_standalone = !own.contains_key(TASK_LABEL) && !record.is_transient();
+        has_volume
+            || is_standalone
+                && (owners.any(|it| is_taken("container", "", &it.record().spec.program.labels.clone()))
+                    || networks.any(|it| {
+                        !is_predefined(&it.spec) && is_taken("network", &it.spec.name, &it.spec.labels)
+                    }))
+    }
+
+    /// Checks the containers that have these names now, whose namespaces or volumes `spec` shares.
+    pub(super) fn check_joined<'n>(
+        &self,
+        spec: &Spec,
+        names: impl Iterator<Item = &'n String>,
+    ) -> Result<()> {
+        let own = &spec.program.labels;
+        // A container that does not exist is reported where it is needed.
+        for other in names.filter_map(|name| self.index.find(name).ok()) {
+            let record = other.record();
+            self.context.teams.check(own, "container", &record.name, &record.spec.program.labels)?;
+            if own.contains_key(CONFINED_LABEL) && record.spec.has_host_access() {
+                return Err(Conflict::HasHostAccess(record.name.clone()).into());
             }
         }
         Ok(())
@@ -56,15 +101,7 @@ impl Containers {
     /// Checks the containers that `spec` refers to and the images that it mounts.
     pub(super) fn check_references(&self, spec: &mut Spec) -> Result<()> {
         let own = spec.program.labels.clone();
-        // A container that does not exist is reported where it is needed.
-        for name in spec.joined_containers() {
-            let Ok(other) = self.index.find(name) else { continue };
-            let record = other.record();
-            self.context.teams.check(&own, "container", &record.name, &record.spec.program.labels)?;
-            if own.contains_key(CONFINED_LABEL) && record.spec.has_host_access() {
-                return Err(Conflict::HasHostAccess(record.name.clone()).into());
-            }
-        }
+        self.check_joined(spec, spec.joined_containers())?;
         for link in &spec.links {
             if let Ok(other) = self.index.find(&link.container) {
                 self.context.teams.check(
