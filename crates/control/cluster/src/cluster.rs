@@ -147,6 +147,13 @@ impl Cluster {
         self.inside()?.agent().release_volumes(names, scope).await
     }
 
+    /// Returns whether `state` keeps the volume `name` in another place than this node's volume of that name.
+    pub fn is_volume_elsewhere(&self, state: &State, name: &str) -> bool {
+        let find =
+            |node: Node| gantry_planner::volume::elsewhere(state, node.agent().node_id(), &[name.to_owned()]);
+        self.inside().is_ok_and(|node| !find(node).is_empty())
+    }
+
     /// Finds out which of `names` are cluster volumes, or bound to other nodes. Works on both managers and
     /// workers, and waits at most one second, so that containers can be created without managers.
     pub async fn find_volumes(&self, names: &[String]) -> VolumeLocations {

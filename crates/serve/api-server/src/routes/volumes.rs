@@ -113,7 +113,7 @@ async fn remove(
                 "get {name}: no such volume on this node. Node {node} has it; run the command there"
             )));
         }
-    } else if !is_separate(&daemon, &name).await {
+    } else if !is_separate(&daemon, &principal, &name).await {
         match daemon
             .cluster
             .release_volumes(&[name.clone()].into(), scope)
@@ -153,9 +153,12 @@ pub(super) async fn is_empty_compose_volume(daemon: &Daemon, name: &str) -> bool
     gantry_task::spawn_blocking(is_empty).await.unwrap_or(false)
 }
 
-/// Returns whether Docker Compose has created an empty volume in place of one that is on another node.
-async fn is_separate(daemon: &Daemon, name: &str) -> bool {
-    is_empty_compose_volume(daemon, name).await && other_node(daemon, name).await.is_some()
+/// Returns whether a volume only has the name of one that is on another node. Docker Compose creates such
+/// volumes, and so can a team that does not know of the other one.
+async fn is_separate(daemon: &Daemon, principal: &Principal, name: &str) -> bool {
+    let may_be_foreign = principal.policy.has_teams() && daemon.engine.volumes.id(name).await.is_none();
+    (may_be_foreign || is_empty_compose_volume(daemon, name).await)
+        && other_node(daemon, name).await.is_some()
 }
 
 /// Returns the hostname of the node that a volume is bound to, if that is not this node.

@@ -78,7 +78,7 @@ async fn contents(
             MountSource::Volume { name, driver, options, labels, .. } => {
                 volume::driver(host, driver, options)?;
                 volume::check_no_reservation(host.principal, labels, options)?;
-                volume::mount(host, name, labels)?;
+                volume::mount(host, None, name, labels)?;
             }
             MountSource::Image { name, .. } => *name = image::run(authorizer, host, name)?,
             MountSource::Bind { .. } | MountSource::Tmpfs { .. } => {}

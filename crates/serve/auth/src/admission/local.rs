@@ -4,6 +4,7 @@ use crate::Authorizer;
 use crate::sockets::Sockets;
 use gantry_images::Image;
 use gantry_model::container::CgroupNamespace;
+use gantry_planner::State;
 use gantry_rbac::Labels;
 
 /// The isolation that a container gets unless it asks for less.
@@ -24,7 +25,9 @@ pub(super) trait LocalNode: Sync {
 
     fn image(&self, reference: &str) -> Option<Image>;
 
-    fn volume_labels(&self, name: &str) -> Option<Labels>;
+    /// Returns the labels of the node's volume `name`. With `state`, the question is about a service, which
+    /// does not get that volume if the cluster keeps one of its name on another node.
+    fn volume_labels(&self, name: &str, state: Option<&State>) -> Option<Labels>;
 }
 
 impl LocalNode for Authorizer {
@@ -47,7 +50,8 @@ impl LocalNode for Authorizer {
         self.node.images.get(reference).ok()
     }
 
-    fn volume_labels(&self, name: &str) -> Option<Labels> {
-        self.node.engine.volumes.get(name).ok().map(|volume| volume.labels)
+    fn volume_labels(&self, name: &str, state: Option<&State>) -> Option<Labels> {
+        let volume = self.node.engine.volumes.get(name).ok()?;
+        state.is_none_or(|state| !self.node.cluster.is_volume_elsewhere(state, name)).then_some(volume.labels)
     }
 }

@@ -17,7 +17,7 @@ use gantry_model::team::{CONFINED_LABEL, Claim, SCHEDULER_LABEL, TEAM_LABEL, tea
 use gantry_planner::settings::ServiceSettings;
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find};
-use gantry_rbac::{Kind, Operation, Verb};
+use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::application::{LABEL_STACK, is_part_of};
 use gantry_resources::backup_config::repository_path;
 use gantry_resources::backup_history::BackupHistory;
@@ -189,7 +189,7 @@ fn check_claims(
     Ok(())
 }
 
-/// Checks that no other team's service has a new volume of `spec`, which this node cannot see. The service
+/// Checks that no other team's service has a new volume of `spec`, which may be on another node. The service
 /// could not mount it, but would keep it from being moved or removed.
 fn check_volume_names(
     node: &dyn LocalNode,
@@ -204,16 +204,18 @@ fn check_volume_names(
     let old = state.service_named(&spec.name);
     for name in spec.task_template.mounts().iter().map(|it| &it.source) {
         let is_new = has(spec, name) && old.is_none_or(|old| !has(&old.spec, name));
-        if !is_new || name.is_empty() || name.contains("{{") || node.volume_labels(name).is_some() {
+        if !is_new || name.is_empty() || name.contains("{{") {
             continue;
         }
-        let may_use = |user: &ServiceSpec, owner: &ServiceSpec| {
-            principal.policy.team_may(
-                team_of(&user.labels),
-                &Operation::new(Verb::Use, Kind::Volume, name, &owner.labels),
-            )
+        let may_use = |user: &ServiceSpec, owner: &Labels| {
+            principal
+                .policy
+                .team_may(team_of(&user.labels), &Operation::new(Verb::Use, Kind::Volume, name, owner))
         };
-        let is_shared = |other: &ServiceSpec| may_use(spec, other) || may_use(other, spec);
+        let local = node.volume_labels(name, Some(state));
+        let is_shared = |other: &ServiceSpec| {
+            may_use(spec, &other.labels) || may_use(other, local.as_ref().unwrap_or(&spec.labels))
+        };
         let users = Vec::from_iter(state.services().iter().map(|it| &it.spec).filter(|it| has(it, name)));
         if let Some(other) = users.first().filter(|_| !users.iter().any(|it| is_shared(it))) {
             return Err(principal.name_in_use("volume", name, &other.labels));
@@ -405,7 +407,7 @@ fn admit_template(host: Admission<'_>, state: &State, spec: &mut ServiceSpec) ->
             MountSource::Volume { driver, options, mut labels, .. } => {
                 volume::driver(host, &driver, &options)?;
                 let before = labels.clone();
-                volume::mount(host, &mount.source, &mut labels)?;
+                volume::mount(host, Some(state), &mount.source, &mut labels)?;
                 // An external volume must not join the application, nor its tasks restart for another
                 // deployer.
                 labels.retain(|key, _| key != LABEL_STACK || before.contains_key(key));

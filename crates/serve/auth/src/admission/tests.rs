@@ -37,7 +37,7 @@ impl LocalNode for EmptyNode {
         None
     }
 
-    fn volume_labels(&self, _: &str) -> Option<Labels> {
+    fn volume_labels(&self, _: &str, _: Option<&State>) -> Option<Labels> {
         None
     }
 }

@@ -105,10 +105,16 @@ pub(super) fn mount_from_cluster(host: Admission<'_>, state: &State, mount: &Mou
     host.require(&Operation::new(Verb::Use, Kind::Volume, if is_group { "" } else { source }, &labels))
 }
 
-/// Admits a volume mount. `labels` are applied if the volume has to be created.
-pub(super) fn mount(host: Admission<'_>, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
+/// Admits a volume mount. `labels` are applied if the volume has to be created. `state` is given for a
+/// service.
+pub(super) fn mount(
+    host: Admission<'_>,
+    state: Option<&State>,
+    name: &str,
+    labels: &mut Labels,
+) -> Result<(), ApiError> {
     check_labels(host.principal, labels)?;
-    if let Some(known) = host.node.volume_labels(name) {
+    if let Some(known) = host.node.volume_labels(name, state) {
         host.require(&Operation::new(Verb::Use, Kind::Volume, name, &known))?;
         if team_of(&known) != host.team() {
             return Ok(());
