@@ -418,6 +418,18 @@ fn taken_names(site: &Fixture) {
     root.ok(&create("--name database --network name=proxy,alias=db --mount src=rows,dst=/d"));
     guest.ok(&create("--name aliased --network proxy"));
     has(&guest.fails(&create("--name reader --mount src=rows,dst=/d")).err, &["volume rows is in use"]);
+    let place = format!("--constraint node.hostname=={}", site.hostname(2));
+    root.ok(&format!(
+        "service create --no-resolve-image --name store {place} --mount src=files,dst=/d {IMAGE}"
+    ));
+    guest.ok("volume create files");
+    has(&guest.fails(&create("--name writer --mount src=files,dst=/d")).err, &["volume files is in use"]);
+    wait::until("a volume on this node does not block a service on another", WAIT_TIMEOUT, || {
+        let output = root.try_run("service update -d --label-add a=b store".split(' '));
+        wait::that(output.code == 0, &output.err)
+    });
+    root.ok("volume rm files");
+    assert_eq!(site.cli(2).ok("volume ls -q -f name=files"), "files");
     for line in [create("-p 80:80"), format!("create -p 440-450:80 {IMAGE}")] {
         has(
             &guest.fails(&line).err,
@@ -470,18 +482,32 @@ fn several_applications(site: &Fixture) {
     };
     both.ok(&file("first", 1));
     both.ok(&file("second", 1));
-    let database = || root.ok("ps -q --filter name=second_db");
-    let before = database();
+    let database = |name: &str| root.ok(&format!("inspect -f {{{{.Id}}}} {name}-db-1"));
+    let before = database("second");
     for (client, version) in [(&whole, 2), (&both, 3)] {
         client.ok(&file("second", version));
-        assert_eq!(database(), before, "an unchanged service is restarted");
+        assert_eq!(database("second"), before, "an unchanged service is restarted");
     }
     whole.ok(&format!("run -d --name reader -v first_data:/data {IMAGE}"));
-    root.ok("team transfer first other");
-    shows(&whole, "inspect -f {{.State.Status}} reader", "exited");
-    for line in ["start reader", "cp reader:/data -"] {
-        has(&whole.fails(line).err, &["volume first_data belongs to another team"]);
+    let owner = database("first");
+    let joins = [
+        ("pid", format!("--pid container:{owner}")),
+        ("netns", format!("--network container:{owner}")),
+        ("peer", "--network first_default".to_owned()),
+    ];
+    for (name, flags) in joins.iter().chain([&("unrelated", "--network second_default".to_owned())]) {
+        whole.ok(&format!("run -d --name {name} {flags} {IMAGE}"));
     }
+    root.ok("team transfer first other");
+    for name in ["reader", "pid", "netns", "peer"] {
+        shows(&whole, &format!("inspect -f {{{{.State.Status}}}} {name}"), "exited");
+        has(&whole.fails(&format!("start {name}")).err, &["belongs to another team"]);
+    }
+    assert_eq!(whole.ok("inspect -f {{.State.Status}} unrelated"), "running");
+    assert_eq!(root.ok("images --format {{.Repository}} -f label=gantry.team=other"), "first-web");
+    has(&other.ok("team inspect other"), &["other"]);
+    refused(&other, "team inspect whole", "read,kind=rights");
+    has(&whole.fails("cp reader:/data -").err, &["volume first_data belongs to another team"]);
     std::fs::write(site.path("Dockerfile"), format!("FROM {IMAGE}\nENV V=1")).expect("a file");
     whole.ok(&format!(
         "build -t planted --label com.docker.stack.namespace=first {}",

@@ -203,7 +203,7 @@ impl Principal {
         each.filter(|_| !self.permissions.are_roots()).try_for_each(|operation| {
             // Granting the first missing permission would only reveal the next one.
             let (deed, is_scope) =
-                ("do what only administrators may do", self.permissions.scope_refuses(&operation));
+                ("do this, as only administrators can", self.permissions.scope_refuses(&operation));
             self.require(&operation).map_err(|_| self.lacks(deed, "administrator", is_scope))
         })
     }

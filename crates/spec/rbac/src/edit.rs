@@ -95,8 +95,13 @@ pub enum InvalidEdit {
     #[error("no such team: {0}. To create it, run `gantry team create {0}`")]
     UnknownTeam(String),
     /// A team would be removed while a record refers to it.
-    #[error("cannot remove team {team}: {} still refers to it", display_key(key))]
+    #[error(
+        "cannot remove team {team}: {} still refers to it, in {grant}. Remove that first",
+        display_key(key)
+    )]
     TeamInUse {
+        /// The grant or share that names the team.
+        grant: String,
         /// The key of the record.
         key: String,
         /// The name of the team.
@@ -352,11 +357,14 @@ fn check_references(before: &Policy, policy: &Policy) -> Result<(), InvalidEdit>
                 None => InvalidEdit::UnknownRole { name: name.clone(), roles },
             });
         }
-        if let Some(name) =
-            entry.record.grants().iter().filter_map(Grant::team).find(|it| !policy.has_team(it))
-        {
+        let mut teams = entry.record.grants().iter().filter_map(|it| Some((it, it.team()?)));
+        if let Some((grant, name)) = teams.find(|(_, team)| !policy.has_team(team)) {
             return Err(match before.has_team(name) {
-                true => InvalidEdit::TeamInUse { key: entry.key.clone(), team: name.to_owned() },
+                true => InvalidEdit::TeamInUse {
+                    grant: grant.to_string(),
+                    key: entry.key.clone(),
+                    team: name.to_owned(),
+                },
                 false => InvalidEdit::UnknownTeam(name.to_owned()),
             });
         }

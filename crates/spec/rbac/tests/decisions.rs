@@ -167,7 +167,7 @@ fn a_grant_names_only_a_team_that_exists_and_an_allowance_only_what_it_allows() 
     assert!(store.refusal(Step::Set(user("u", "viewer,team=typo").into())).starts_with("no such team: typo"));
     assert_eq!(
         store.refusal(Step::Remove("team/a".into())),
-        "cannot remove team a: user u still refers to it"
+        "cannot remove team a: user u still refers to it, in viewer,team=a. Remove that first"
     );
     for allow in
         ["deployer", "use", "use,kind=secret", "delete,kind=volume,team=default", "use,kind=device,team=a"]

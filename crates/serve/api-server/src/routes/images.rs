@@ -102,16 +102,12 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     }
     let all = call.query.flag("all");
     let images = Arc::clone(&daemon.images);
-    let mut found = blocking(&daemon, move |_| Ok(filter::select(&images, &filters))).await??;
+    let policy = Arc::clone(&principal.policy);
+    let mut found = blocking(&daemon, move |_| Ok(filter::select(&images, &policy, &filters))).await??;
     found.retain(|image| {
         let id = image.id.to_string();
-        admission::may(
-            &principal,
-            Verb::Read,
-            &id,
-            &image.repo_tags,
-            &principal.policy.image_labels(&id, image.labels.clone()),
-        ) && !admission::is_hidden(&daemon.authorizer, &principal, &image.id)
+        admission::may(&principal, Verb::Read, &id, &image.repo_tags, &image.labels)
+            && !admission::is_hidden(&daemon.authorizer, &principal, &image.id)
     });
     let parents: Vec<ImageId> = found.iter().filter_map(|image| image.parent).collect();
     // Intermediate images are listed only on request.

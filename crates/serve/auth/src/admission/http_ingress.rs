@@ -120,7 +120,11 @@ fn admit_overlap(host: Admission<'_>, other: &Service, name: &str, reason: &str)
              --allow-add use,kind=route,team={owner},name={name}",
             other.spec.name
         ),
-        false => format!("a service of another team {reason}. Choose another name"),
+        false => format!(
+            "a service of another team {reason}. Choose another name, or have it shared. {} can do that: gantry \
+             team update {team} --allow-add use,kind=route,team=OWNER,name={name}",
+            principal.administrators()
+        ),
     }))
 }
 

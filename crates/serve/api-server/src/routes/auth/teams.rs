@@ -3,14 +3,14 @@
 
 use super::records::{self, ApiRecord, audit_result, current, edit};
 use crate::daemon::Shared;
-use gantry_auth::AuditEvent;
+use gantry_auth::{AuditEvent, Principal};
 use gantry_endpoints::auth::{CreateTeam, InspectTeam, ListTeams, RemoveTeam, UpdateTeam};
 use gantry_http_server::ApiError;
-use gantry_model::team::{DEFAULT_TEAM, check_name};
-use gantry_rbac::Verb;
+use gantry_model::team::{DEFAULT_TEAM, TEAM_LABEL, check_name};
 use gantry_rbac::api::RecordView;
 use gantry_rbac::edit::Step;
 use gantry_rbac::record::Team;
+use gantry_rbac::{Kind, Operation, Verb};
 
 impl ApiRecord for Team {}
 
@@ -32,8 +32,14 @@ pub async fn list(daemon: Shared, _: ListTeams) -> Result<Vec<RecordView<Team>>,
 
 pub async fn inspect(
     daemon: Shared,
+    principal: Principal,
     InspectTeam { name }: InspectTeam,
 ) -> Result<RecordView<Team>, ApiError> {
+    // Those who deploy in a team need to know its shares and limits.
+    let labels = [(TEAM_LABEL.to_owned(), name.clone())].into();
+    if !principal.may(&Operation::new(Verb::Create, Kind::Service, "", &labels)) {
+        principal.require(&Operation::on_all(Verb::Read, Kind::Rights))?;
+    }
     match is_unstored_default(&daemon, &name).await? {
         true => Ok(unstored_default()),
         false => records::inspect(daemon, name).await,

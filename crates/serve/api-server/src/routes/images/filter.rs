@@ -5,14 +5,15 @@ use gantry_api::time::parse_bound;
 use gantry_http_server::ApiError;
 use gantry_images::{Store, Summary};
 use gantry_model::reference::Reference;
+use gantry_rbac::Policy;
 use jiff::Timestamp;
 use std::cmp::Ordering;
 
 /// The supported filter names.
 const FILTERS: [&str; 7] = ["before", "dangling", "label", "label!", "reference", "since", "until"];
 
-/// Returns the images that match the filters, newest first.
-pub fn select(images: &Store, filters: &Filters) -> Result<Vec<Summary>, ApiError> {
+/// Returns the images that match the filters, newest first. Their labels name the team that has them now.
+pub fn select(images: &Store, policy: &Policy, filters: &Filters) -> Result<Vec<Summary>, ApiError> {
     let filters = filters.clone().only(&FILTERS)?;
     let dangling = filters.flag("dangling")?;
     let made = |name: &str| -> Result<Option<Timestamp>, ApiError> {
@@ -36,7 +37,11 @@ pub fn select(images: &Store, filters: &Filters) -> Result<Vec<Summary>, ApiErro
             && until.is_none_or(|bound| against(image, bound).is_lt())
             && filters.labels(&image.labels)
     };
-    let mut found: Vec<Summary> = images.list().into_iter().filter(fits).collect();
+    let mut found = images.list();
+    for image in &mut found {
+        image.labels = policy.image_labels(&image.id.to_string(), std::mem::take(&mut image.labels));
+    }
+    found.retain(fits);
     if filters.has("reference") {
         let wanted = |name: &String| filters.values("reference").any(|pattern| names(pattern, name));
         for image in &mut found {
