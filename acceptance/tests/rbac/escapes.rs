@@ -316,9 +316,8 @@ fn tasks(site: &Fixture) {
         )
     };
     has(&a.fails(&mounting("thief", "store")).err, &["volume store is in use"]);
-    // The volume does not exist on this node and a template hides its name, so the task's node must deny
-    // access.
-    a.ok(&mounting("store", "{{.Service.Name}}"));
+    // A global service has a volume on each node, so the task's node must deny access.
+    a.ok(&mounting("store --mode global", "{{.Service.Name}}"));
     shows(&a, "service ps --no-trunc store", "volume store belongs to another team");
 
     let operator = site.socket("operator", "operator,team=a");

@@ -408,6 +408,24 @@ fn dns_names(site: &Fixture) {
     site.cli(2).ok(&format!("run -d --name far --network cluster {IMAGE}"));
     assert_eq!(resolved(&site.cli(2), "far", "web.guest.internal"), vip);
     assert_ne!(resolved(&site.cli(2), "far", "api"), resolved(&site.cli(2), "far", "api.guest.internal"));
+
+    guest.ok("network create private");
+    guest.ok(&format!("run -d --name mine --network private --network-alias client-local {IMAGE}"));
+    guest.ok("network connect private api.local");
+    assert_eq!(resolved(&guest, "api.local", "client-local"), resolved(&guest, "api.local", "mine"));
+
+    // The containers of a transferred application use the names of their new team.
+    let place = format!("deploy: {{placement: {{constraints: [node.hostname=={}]}}}}", site.hostname(1));
+    let file = format!(
+        "{{name: app, networks: {{cluster: {{external: true}}}}, services: {{
+          front: {{image: 'IMAGE', networks: [cluster], {place}}}, back: {{image: 'IMAGE', networks: [cluster]}}}}}}"
+    );
+    root.ok(&up(site, &file));
+    let back = resolved(&root, "app-front-1", "back");
+    root.ok("team transfer app guest");
+    assert_eq!(resolved(&root, "app-front-1", "web"), vip);
+    assert_eq!(resolved(&root, "app-front-1", "back"), back);
+    has(&root.fails("team create x.guest").err, &["no dots"]);
 }
 
 fn taken_names(site: &Fixture) {
@@ -423,6 +441,10 @@ fn taken_names(site: &Fixture) {
         "service create --no-resolve-image --name store {place} --mount src=files,dst=/d {IMAGE}"
     ));
     guest.ok("volume create files");
+    root.ok(&create("--name ring --mount src=ring-{{.Task.Slot}},dst=/d"));
+    for flags in ["--name files --mount src={{.Service.Name}},dst=/d", "--mount src=ring-2,dst=/d"] {
+        has(&guest.fails(&create(flags)).err, &["is in use"]);
+    }
     has(&guest.fails(&create("--name writer --mount src=files,dst=/d")).err, &["volume files is in use"]);
     wait::until("a volume on this node does not block a service on another", WAIT_TIMEOUT, || {
         let output = root.try_run("service update -d --label-add a=b store".split(' '));
@@ -493,14 +515,22 @@ fn several_applications(site: &Fixture) {
     let joins = [
         ("pid", format!("--pid container:{owner}")),
         ("netns", format!("--network container:{owner}")),
+        ("indirect-pid", "--pid container:pid".to_owned()),
+        ("indirect-netns", "--network container:netns".to_owned()),
         ("peer", "--network first_default".to_owned()),
     ];
-    for (name, flags) in joins.iter().chain([&("unrelated", "--network second_default".to_owned())]) {
-        whole.ok(&format!("run -d --name {name} {flags} {IMAGE}"));
+    other.ok("network create lent");
+    let share = "use,kind=network,team=other,name=lent";
+    root.ok(&format!("team update whole --allow-add {share}"));
+    for (name, flags) in joins.iter().chain([&("unrelated", "--network lent".to_owned())]) {
+        whole.ok(&format!("run -d --name {name} {flags} {IMAGE} busybox sleep 1000"));
     }
+    root.ok(&format!("team update whole --allow-rm {share}"));
     root.ok("team transfer first other");
-    for name in ["reader", "pid", "netns", "peer"] {
+    for name in joins.iter().map(|it| it.0).chain(["reader"]) {
         shows(&whole, &format!("inspect -f {{{{.State.Status}}}} {name}"), "exited");
+    }
+    for name in ["reader", "pid", "netns", "peer"] {
         has(&whole.fails(&format!("start {name}")).err, &["belongs to another team"]);
     }
     assert_eq!(whole.ok("inspect -f {{.State.Status}} unrelated"), "running");

@@ -46,7 +46,7 @@ pub fn set_team(labels: &mut BTreeMap<String, String>, team: &str) {
 /// Returns the suffix, with its leading dot, of the DNS names that `team` has on a network of `owner`. It is
 /// empty on the team's own networks. With it, a team cannot take a name that another one looks up.
 pub fn dns_suffix(team: &str, owner: &str) -> String {
-    if team == owner { String::new() } else { format!(".{}.internal", team.to_ascii_lowercase()) }
+    if team == owner { String::new() } else { format!(".{team}.internal") }
 }
 
 /// Returns the labels that name an object's team and application.
@@ -94,6 +94,8 @@ pub struct Transfer {
     pub time: Timestamp,
     /// The names of the application's services, which are a part of the names of their anonymous volumes.
     pub services: BTreeSet<String>,
+    /// The IDs of the application's networks.
+    pub networks: BTreeSet<String>,
     /// The IDs of the images that it runs. The label of an image cannot change, so this record overrides that
     /// of those that were built for the application.
     pub images: BTreeSet<String>,

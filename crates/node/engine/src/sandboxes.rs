@@ -270,6 +270,11 @@ impl Sandboxes {
         .await
     }
 
+    /// Gives a container the DNS names of `team`.
+    pub(crate) async fn change_team(&self, id: SandboxId, team: String) -> Result<()> {
+        self.change("changing the team of a sandbox", move |networks| networks.change_team(&id, &team)).await
+    }
+
     /// Removes the sandboxes of containers that no longer run.
     pub(crate) async fn retain(&self, alive: BTreeSet<SandboxId>) -> Result<()> {
         let standing: BTreeSet<SandboxId> = self.standalone().keys().cloned().collect();

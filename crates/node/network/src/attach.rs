@@ -458,21 +458,32 @@ impl Networks {
         self.sandbox(&id)
     }
 
+    /// Gives a container the DNS names that `team` has on its networks now, if it is running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the sandbox record cannot be written or the resolver's sockets cannot be opened.
+    pub fn change_team(&self, id: &SandboxId, team: &str) -> Result<()> {
+        self.change_names(id, |spec| spec.networks.iter_mut().for_each(|it| it.team = Some(team.to_owned())))
+    }
+
     fn change_names(&self, id: &SandboxId, change: impl FnOnce(&mut SandboxSpec)) -> Result<()> {
         {
             let mut inner = self.lock();
             let Some(mut record) = inner.sandboxes.get(id).cloned() else { return Ok(()) };
-            let before = record.spec.clone();
             change(&mut record.spec);
-            if record.spec == before {
-                return Ok(());
-            }
             for EndpointRecord { endpoint, .. } in &mut record.endpoints {
                 let asked = record.spec.networks.iter().find(|asked| {
                     asked.network == endpoint.network_id.as_str() || asked.network == endpoint.network_name
                 });
-                endpoint.names =
-                    dns_names(&record.spec, &asked.cloned().unwrap_or_default(), &endpoint.suffix);
+                let asked = asked.cloned().unwrap_or_default();
+                if let Some(suffix) = self.name_suffix(&inner, &endpoint.network_id, &asked) {
+                    endpoint.suffix = suffix;
+                }
+                endpoint.names = dns_names(&record.spec, &asked, &endpoint.suffix);
+            }
+            if inner.sandboxes.get(id) == Some(&record) {
+                return Ok(());
             }
             self.store.keep_sandbox(&record)?;
             inner.sandboxes.insert(id.clone(), record);

@@ -91,6 +91,19 @@ impl Networks {
         })
     }
 
+    /// Returns the suffix of a container's DNS names on a network. `None` if the network is unknown or
+    /// has no DNS names, or the container has no team.
+    pub(crate) fn name_suffix(&self, inner: &Inner, id: &NetworkId, wanted: &Attachment) -> Option<String> {
+        let team = wanted.team.as_deref()?;
+        Some(match inner.networks.get(id).map(|it| &it.network.spec) {
+            Some(spec) if !crate::dns::is_named(&spec.name) => return None,
+            Some(spec) => dns_suffix(team, team_of(&spec.labels)),
+            None => {
+                dns_suffix(team, self.overlay.network(id.as_str())?.team.as_deref().unwrap_or(DEFAULT_TEAM))
+            }
+        })
+    }
+
     pub(crate) fn plan_endpoint(
         &self,
         inner: &mut Inner,
@@ -98,35 +111,34 @@ impl Networks {
         wanted: &Attachment,
     ) -> Result<PlannedEndpoint> {
         let container = &record.spec;
-        let base =
-            |network_id: &NetworkId, network_name: &str, owner: &str, prefix: &str| -> Result<Endpoint> {
-                if record.endpoints.iter().any(|e| e.endpoint.network_id == *network_id) {
-                    let (container, network) = (container.name.clone(), network_name.to_owned());
-                    return Err(NetworkError::AlreadyConnected { container, network });
-                }
-                let team = wanted.team.as_deref().filter(|_| crate::dns::is_named(network_name));
-                let suffix = dns_suffix(team.unwrap_or(owner), owner);
-                Ok(Endpoint {
-                    id: EndpointId::from_random(random_bytes()?),
-                    network_id: network_id.clone(),
-                    network_name: network_name.to_owned(),
-                    interface: interface(record, wanted, prefix)?,
-                    addresses: Vec::new(),
-                    mac: String::new(),
-                    names: dns_names(container, wanted, &suffix),
-                    suffix,
-                    links: wanted.links.clone(),
-                    priority: wanted.priority,
-                })
-            };
+        let base = |network_id: &NetworkId, network_name: &str, prefix: &str| -> Result<Endpoint> {
+            if record.endpoints.iter().any(|e| e.endpoint.network_id == *network_id) {
+                let (container, network) = (container.name.clone(), network_name.to_owned());
+                return Err(NetworkError::AlreadyConnected { container, network });
+            }
+
+            let suffix = self.name_suffix(inner, network_id, wanted).unwrap_or_default();
+            Ok(Endpoint {
+                id: EndpointId::from_random(random_bytes()?),
+                network_id: network_id.clone(),
+                network_name: network_name.to_owned(),
+                interface: interface(record, wanted, prefix)?,
+                addresses: Vec::new(),
+                mac: String::new(),
+                names: dns_names(container, wanted, &suffix),
+                suffix,
+                links: wanted.links.clone(),
+                priority: wanted.priority,
+            })
+        };
         let local = match find(inner, &wanted.network) {
             Ok(local) => local.clone(),
             Err(NetworkError::NotFound(_)) => {
                 let Some(network) = self.overlay.network(&wanted.network) else {
                     return Err(NetworkError::NotFound(wanted.network.clone()));
                 };
-                let owner = network.team.as_deref().unwrap_or(DEFAULT_TEAM);
-                let endpoint = base(&network.id, &network.name, owner, "eth")?;
+
+                let endpoint = base(&network.id, &network.name, "eth")?;
                 return self.plan_overlay(inner, endpoint, &network, wanted);
             }
             Err(error) => return Err(error),
@@ -139,8 +151,8 @@ impl Networks {
                 network.spec.name, network.spec.driver
             )));
         }
-        let owner = team_of(&network.spec.labels);
-        let mut endpoint = base(&network.id, &network.spec.name, owner, options::prefix(&network.spec)?)?;
+
+        let mut endpoint = base(&network.id, &network.spec.name, options::prefix(&network.spec)?)?;
         let wiring = local.driven.wiring(!container.publish.is_empty())?;
         let own = container.sysctls.iter().map(|(name, value)| (name.clone(), value));
         let of_endpoint =

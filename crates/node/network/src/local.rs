@@ -74,8 +74,15 @@ impl Networks {
     /// Fails if the configuration-only network is missing, the spec is invalid, the name or subnet is in use,
     /// or a kernel, plugin or file operation fails.
     pub fn adopt(&self, network: &Network) -> Result<()> {
-        if self.lock().networks.contains_key(&network.id) {
-            return Ok(());
+        // A transfer changes the label of the team.
+        let labels = &network.spec.labels;
+        let old = self
+            .lock()
+            .networks
+            .get_mut(&network.id)
+            .map(|it| std::mem::replace(&mut it.network.spec.labels, labels.clone()));
+        if let Some(old) = old {
+            return if old == *labels { Ok(()) } else { self.keep_networks() };
         }
         self.make(
             network.id.clone(),

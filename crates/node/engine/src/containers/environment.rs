@@ -155,8 +155,13 @@ impl Containers {
     ) -> Result<Vec<(&'static str, PathBuf)>> {
         let mut owner = container.id.clone();
         let Some((resolv_conf, hosts)) = &network.texts else {
-            if let NetworkMode::Container(other) = &record.spec.network {
-                owner = self.index.find(other)?.id.clone();
+            // The other container may have joined a third one. Renames can make that a cycle.
+            let (mut mode, mut seen) = (record.spec.network.clone(), std::collections::BTreeSet::new());
+            while let NetworkMode::Container(other) = mode
+                && seen.insert(owner.clone())
+            {
+                let other = self.index.find(&other)?;
+                (owner, mode) = (other.id.clone(), other.record().spec.network.clone());
             }
             return Ok(etc_files(&self.context.container_dir(&owner), record));
         };

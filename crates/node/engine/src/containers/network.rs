@@ -146,7 +146,7 @@ impl Containers {
 
     fn check_network_team(&self, record: &Record, network: &NetworkSpec) -> Result<()> {
         // A build step has no labels, and has been admitted on this node.
-        if record.is_transient() || is_predefined(network) {
+        if record.is_transient() || matches!(network.name.as_str(), "bridge" | "host" | "none") {
             return Ok(());
         }
         self.context.teams.check(&record.spec.program.labels, "network", &network.name, &network.labels)
@@ -449,11 +449,6 @@ impl Containers {
         }
         Ok(())
     }
-}
-
-/// Returns whether every node has the network, which then belongs to no team.
-pub(super) fn is_predefined(network: &NetworkSpec) -> bool {
-    matches!(network.name.as_str(), "bridge" | "host" | "none")
 }
 
 fn team_attachment(record: &Record, name: &str, membership: &Membership) -> Result<Attachment> {

@@ -3,10 +3,11 @@
 
 use super::Containers;
 use super::endpoints::TASK_LABEL;
-use super::network::is_predefined;
+use crate::container::Container;
 use crate::error::{Conflict, Result, rejected};
 use crate::record::Record;
-use gantry_model::container::{MountSource, Spec};
+use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
+use gantry_model::id::NetworkId;
 use gantry_model::team::{CONFINED_LABEL, Transfer, set_team, team_of};
 
 impl Containers {
@@ -47,37 +48,62 @@ impl Containers {
         for container in self.index.all() {
             let record = container.record().clone();
             // It may not be running.
-            if self.has_lost_access(&record, transfers)
+            if self.has_lost_access(&container, &record, transfers)
                 && self.kill(container.id.as_str(), None).await.is_ok()
             {
                 tracing::warn!(container = %container.id, "killed a container that uses an application of another team");
             }
+            let team = team_of(&record.spec.program.labels).to_owned();
+            self.sandboxes.change_team(record.sandbox_id(), team).await?;
         }
         Ok(())
     }
 
-    fn has_lost_access(&self, record: &Record, transfers: &[Transfer]) -> bool {
+    fn has_lost_access(&self, container: &Container, record: &Record, transfers: &[Transfer]) -> bool {
         let own = &record.spec.program.labels;
-        let is_taken = |kind, name: &str, labels: &_| {
-            transfers.iter().any(|it| it.from == team_of(own) && it.to == team_of(labels))
-                && self.context.teams.check(own, kind, name, labels).is_err()
-        };
         let has_volume = record.mounts.iter().any(|mount| {
             matches!(&mount.source, MountSource::Volume { name, labels, .. } if self.volumes.is_transferred(name, labels, transfers))
         });
-        let mut owners = record.spec.namespace_owners().filter_map(|name| self.index.find(name).ok());
+        let is_taken = |id: &&NetworkId| {
+            transfers.iter().any(|it| it.from == team_of(own) && it.networks.contains(id.as_str()))
+        };
         let all = self.sandboxes.networks();
-        let mut networks = record.networks.values().filter_map(|it| {
-            all.inspect(it.network_id.as_str()).ok().or_else(|| all.overlay_network(&it.network_id))
-        });
+        let taken = record.networks.values().map(|it| &it.network_id).filter(is_taken);
+        let has_network = taken
+            .filter_map(|id| all.inspect(id.as_str()).ok().or_else(|| all.overlay_network(id)))
+            .any(|it| self.context.teams.check(own, "network", &it.spec.name, &it.spec.labels).is_err());
         // The managers refuse a transfer after which a service would lose access.
-        let is_standalone = !own.contains_key(TASK_LABEL) && !record.is_transient();
         has_volume
-            || is_standalone
-                && (owners.any(|it| is_taken("container", "", &it.record().spec.program.labels.clone()))
-                    || networks.any(|it| {
-                        !is_predefined(&it.spec) && is_taken("network", &it.spec.name, &it.spec.labels)
-                    }))
+            || !own.contains_key(TASK_LABEL)
+                && (has_network || self.is_in_foreign_namespace(container, record))
+    }
+
+    /// Returns whether a container has joined a namespace that one of another team has created. It may have
+    /// done so through a third container, which may be gone, so this compares the namespaces themselves.
+    fn is_in_foreign_namespace(&self, container: &Container, record: &Record) -> bool {
+        let kinds = |spec: &Spec| {
+            [
+                (
+                    "net",
+                    matches!(spec.network, NetworkMode::Container(_)),
+                    matches!(spec.network, NetworkMode::Host),
+                ),
+                ("pid", matches!(spec.pid, PidMode::Container(_)), spec.pid == PidMode::Host),
+                ("ipc", matches!(spec.ipc, Some(IpcMode::Container(_))), spec.ipc == Some(IpcMode::Host)),
+            ]
+        };
+        let namespace =
+            |it: &Container, kind| std::fs::read_link(format!("/proc/{}/ns/{kind}", it.run()?.pid)).ok();
+        let joined =
+            kinds(&record.spec).into_iter().filter(|(_, is_joined, _)| *is_joined && !record.is_transient());
+        joined.filter_map(|(kind, ..)| Some((kind, namespace(container, kind)?))).any(|(kind, own)| {
+            self.index.all().iter().any(|other| {
+                let spec = other.record().spec.clone();
+                team_of(&spec.program.labels) != team_of(&record.spec.program.labels)
+                    && kinds(&spec).contains(&(kind, false, false))
+                    && namespace(other, kind).as_ref() == Some(&own)
+            })
+        })
     }
 
     /// Checks the containers that have these names now, whose namespaces or volumes `spec` shares.

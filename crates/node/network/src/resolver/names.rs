@@ -100,26 +100,24 @@ impl Names {
     }
 
     /// Resolves a DNS name for a sandbox by searching the sandbox's networks in order. The name can be a link
-    /// alias, a plain name or `NAME.NETWORK`. If the name has several addresses, their order is rotated on
-    /// each call.
+    /// alias, a plain name or `NAME.NETWORK`. The names of the sandbox's own team come first, on all
+    /// networks. If the name has several addresses, their order is rotated on each call.
     pub fn lookup(&mut self, sandbox: &SandboxId, name: &str) -> Lookup {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
         let Some(from) = self.sandboxes.get(sandbox) else { return Lookup::Unknown };
-        let mut found = None;
-        for place in &from.networks {
+        let find = |place: &EndpointNames, suffix: &str| {
             let bare = name
                 .strip_suffix(&place.network_name.to_ascii_lowercase())
                 .and_then(|rest| rest.strip_suffix('.'));
             let link = place.links.get(&name).map(String::as_str);
-            let find = |name: &str| self.own(place, name).or_else(|| self.in_network(&place.network, name));
-            found = [link, Some(name.as_str()), bare].into_iter().flatten().find_map(|name| {
-                let of_team = (!place.suffix.is_empty()).then(|| find(&format!("{name}{}", place.suffix)));
-                of_team.flatten().or_else(|| find(name))
-            });
-            if found.is_some() {
-                break;
-            }
-        }
+            [link, Some(name.as_str()), bare].into_iter().flatten().find_map(|name| {
+                let name = format!("{name}{suffix}");
+                self.own(place, &name).or_else(|| self.in_network(&place.network, &name))
+            })
+        };
+        let mut foreign = from.networks.iter().filter(|place| !place.suffix.is_empty());
+        let found = from.networks.iter().find_map(|place| find(place, &place.suffix));
+        let found = found.or_else(|| foreign.find_map(|place| find(place, "")));
         let Some(mut addresses) = found else { return Lookup::Unknown };
         if !addresses.is_empty() {
             self.turn = self.turn.wrapping_add(1);

@@ -8,11 +8,13 @@ use crate::resource::{Resource, kind_of_service};
 use gantry_http_server::ApiError;
 use gantry_model::container::{MountSource, Port, Spec};
 use gantry_model::http_ingress::all_labels;
+use gantry_model::id::ServiceId;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{
     ContainerSpec, GenericResource, LABEL_PROJECT, NetworkAttachmentConfig, PublishMode, Service,
     ServiceMode, ServiceSpec,
 };
+use gantry_model::task_volume::{NamePattern, Replica};
 use gantry_model::team::{CONFINED_LABEL, Claim, SCHEDULER_LABEL, TEAM_LABEL, team_of};
 use gantry_planner::settings::ServiceSettings;
 use gantry_planner::validate::ValidationError;
@@ -197,16 +199,18 @@ fn check_volume_names(
     state: &State,
     spec: &ServiceSpec,
 ) -> Result<(), ApiError> {
-    let has = |spec: &ServiceSpec, name: &str| {
-        !spec.mode.is_by_node()
-            && spec.task_template.mounts().iter().any(|it| it.is_node_bound() && it.source == name)
-    };
+    let fits = |pattern: &NamePattern, name: &String| !pattern.matches(&[name.clone()].into()).is_empty();
     let old = state.service_named(&spec.name);
-    for name in spec.task_template.mounts().iter().map(|it| &it.source) {
-        let is_new = has(spec, name) && old.is_none_or(|old| !has(&old.spec, name));
-        if !is_new || name.is_empty() || name.contains("{{") {
+    let kept = old.map(|old| bound_volumes(&old.id, &old.spec)).unwrap_or_default();
+    for (name, pattern) in &bound_volumes(&old.map(|it| it.id.clone()).unwrap_or_default(), spec) {
+        if kept.iter().any(|(_, it)| it == pattern) {
             continue;
         }
+        let has = |other: &Service| {
+            bound_volumes(&other.id, &other.spec)
+                .iter()
+                .any(|(first, all)| fits(all, name) || fits(pattern, first))
+        };
         let may_use = |user: &ServiceSpec, owner: &Labels| {
             principal
                 .policy
@@ -216,12 +220,20 @@ fn check_volume_names(
         let is_shared = |other: &ServiceSpec| {
             may_use(spec, &other.labels) || may_use(other, local.as_ref().unwrap_or(&spec.labels))
         };
-        let users = Vec::from_iter(state.services().iter().map(|it| &it.spec).filter(|it| has(it, name)));
+        let users = Vec::from_iter(state.services().iter().filter(|it| has(it)).map(|it| &it.spec));
         if let Some(other) = users.first().filter(|_| !users.iter().any(|it| is_shared(it))) {
             return Err(principal.name_in_use("volume", name, &other.labels));
         }
     }
     Ok(())
+}
+
+/// Returns the name that each node-bound volume has in a service's first slot, and its pattern for all slots.
+fn bound_volumes(service_id: &ServiceId, spec: &ServiceSpec) -> Vec<(String, NamePattern)> {
+    let slot = u64::from(!spec.mode.is_by_node());
+    let first = Replica { service_id, service_name: &spec.name, labels: &spec.labels, slot };
+    let mounts = spec.task_template.mounts().iter();
+    mounts.filter_map(|it| first.bound_volume(it).zip(first.pattern(it, "", ""))).collect()
 }
 
 /// Checks that no other team publishes one of the ports. Validation would name the service that does.

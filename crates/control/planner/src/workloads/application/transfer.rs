@@ -47,15 +47,18 @@ pub fn plan(
     let missing = || ValidationError::NoSuchResource { noun: Application::NOUN, name: name.to_owned() };
     let from = team_of(super::owner_labels(state, name).ok_or_else(missing)?);
     let services = Vec::from_iter(super::services(state, name));
-    let transfer = Transfer {
+    let mut transfer = Transfer {
         name: key(transfers(state).count()),
         application: name.to_owned(),
         from: from.to_owned(),
         to: to.to_owned(),
         time: now,
         services: services.iter().map(|it| it.spec.name.clone()).collect(),
+        networks: BTreeSet::new(),
         images: images(state, name, from),
     };
+    let id = |object| if let Object::Network(it) = object { Some(it.network.id.to_string()) } else { None };
+    transfer.networks = objects(state, &transfer).filter_map(id).collect();
     if let Some(reason) = obstacle(state, &transfer, &services).or_else(|| shared_volume(state, &transfer)) {
         return Err(ValidationError::Precondition(format!(
             "cannot transfer application {name} to team {to}: {reason}"

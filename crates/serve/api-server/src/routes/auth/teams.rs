@@ -35,9 +35,9 @@ pub async fn inspect(
     principal: Principal,
     InspectTeam { name }: InspectTeam,
 ) -> Result<RecordView<Team>, ApiError> {
-    // Those who deploy in a team need to know its shares and limits.
+    // The members of a team need to know its shares and limits.
     let labels = [(TEAM_LABEL.to_owned(), name.clone())].into();
-    if !principal.may(&Operation::new(Verb::Create, Kind::Service, "", &labels)) {
+    if !principal.may(&Operation::new(Verb::Read, Kind::Service, "", &labels)) {
         principal.require(&Operation::on_all(Verb::Read, Kind::Rights))?;
     }
     match is_unstored_default(&daemon, &name).await? {
@@ -53,6 +53,12 @@ pub async fn create(
 ) -> Result<(), ApiError> {
     check_name(&body.name)
         .map_err(|error| ApiError::bad_request(format!("cannot create a team: {error}")))?;
+    if body.name.contains(|it: char| it == '.' || it.is_ascii_uppercase()) {
+        return Err(ApiError::bad_request(format!(
+            "cannot create team {}: the name is a part of DNS names, so it must have no dots or capital letters",
+            body.name
+        )));
+    }
     if body.name == DEFAULT_TEAM {
         return Err(ApiError::conflict(format!("team {DEFAULT_TEAM} already exists")));
     }
