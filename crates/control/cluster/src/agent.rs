@@ -259,6 +259,8 @@ impl Agent {
     /// Stops the agent permanently and removes its tasks and networks. If `tell` is set, first tries to
     /// notify the leader that this node is leaving.
     pub async fn leave(&self, tell: bool) {
+        // A running agent would open a new session, which makes the node ready again.
+        self.shutdown().await;
         if tell {
             let told = self
                 .calls()
@@ -269,7 +271,6 @@ impl Agent {
                 _ => tracing::warn!("failed to notify a manager that this node is leaving the swarm"),
             }
         }
-        self.shutdown().await;
         worker::clear(&self.shared.config).await;
     }
 

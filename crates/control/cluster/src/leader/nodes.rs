@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
 use gantry_planner::failure_detector::{self, Evidence, FailureDetector, MAX_MISSED_HEARTBEATS};
+use gantry_planner::node_name;
 use gantry_planner::{Change, State, clock, lease};
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
@@ -192,7 +193,10 @@ fn diagnosis(term: &Term, id: &NodeId) -> String {
 async fn mark(term: &Term, id: &NodeId, message: &str, is_due: impl Fn(&mut Node) -> bool) {
     let changed = term.manager.change_node(id, |node| {
         let change = is_due(node);
-        if change {
+        if change && node_name::has_left(node) {
+            // Its message frees its name.
+            node.status.state = NodeState::Down;
+        } else if change {
             node.status.state = NodeState::Down;
             tracing::warn!(node = %node.id, hostname = %node.description.hostname, message, "a node is down");
             term.manager.sessions.dismiss(id);

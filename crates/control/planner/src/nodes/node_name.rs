@@ -36,6 +36,7 @@ pub(crate) fn holder<'s>(state: &'s State, own: &NodeId, name: &str) -> Option<&
     others.find(|it| it.description.hostname.eq_ignore_ascii_case(name))
 }
 
-fn has_left(node: &Node) -> bool {
+/// Returns whether a node has told the managers that it leaves, and has not come back.
+pub fn has_left(node: &Node) -> bool {
     node.status.state != NodeState::Ready && node.status.message == LEFT_MESSAGE
 }
