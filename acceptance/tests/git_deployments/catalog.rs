@@ -134,5 +134,8 @@ fn browser(it: &Fixture) {
     assert_eq!(built.code, 0, "{}", built.err);
     browse_with("templates", &Dashboard::by(&it.limited_user(), "dashboard"), "");
     assert!(it.page().starts_with("Hello! "), "{}", it.page());
-    assert_eq!(it.cli().ok("service inspect -f {{.Spec.Labels.team}} hello_web"), "b");
+    assert_eq!(
+        it.cli().ok("service ls --format {{.Name}} -f label=gantry.team=b -f name=hello_web"),
+        "hello_web"
+    );
 }
