@@ -20,6 +20,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("etcd loses no acknowledged write", |fixture| faults(fixture, &ETCD)).serial(),
     full("Valkey re-forms without help", |fixture| faults(fixture, &VALKEY)).serial(),
     full("RabbitMQ re-forms without help", |fixture| faults(fixture, &RABBITMQ)).serial(),
+    full("RabbitMQ restarts when its quorum queues have stopped", rabbitmq_without_log),
     full("a single PostgreSQL is restored from a backup", |fixture| restore(fixture, &POSTGRES)),
     full("a single etcd is restored from a backup", |fixture| restore(fixture, &ETCD)),
     full("a single Valkey is restored from a backup", |fixture| restore(fixture, &VALKEY)),
@@ -306,6 +307,17 @@ fn restore(fixture: &Fixture, addon: &Addon) {
     assert_eq!(Vec::from_iter(stored(fixture, addon)), ["before", "restored"]);
     let url = client(fixture, "echo $URL", "").expect("the URL");
     assert!(!fixture.gantry().ok("service inspect app_client").contains(url.trim()));
+}
+
+fn rabbitmq_without_log(fixture: &Fixture) {
+    let write =
+        |value| wait::until("the client writes", RECOVERY_TIMEOUT, || client(fixture, RABBITMQ.write, value));
+    create(fixture, &RABBITMQ, "");
+    write("before");
+    let stop = "rabbitmqctl eval 'ok = supervisor:terminate_child(ra_systems_sup, quorum_queues).'";
+    Members::new(&fixture.nodes, "main_rabbitmq").sh(1, stop);
+    write("after");
+    assert_eq!(Vec::from_iter(stored(fixture, &RABBITMQ)), ["after", "before"]);
 }
 
 fn valkey_cluster(fixture: &Fixture) {
