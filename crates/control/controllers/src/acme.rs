@@ -236,8 +236,14 @@ impl Controller for AcmeController {
 /// Orders a certificate from the ACME server. If the order fails, records the failure in the store, so that
 /// the retry backoff still applies after a leader change.
 async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
-    let mut order = CertificateOrder { acme: &acme, host: &host, tries: failures, records: Vec::new() };
-    let Err(error) = order.certificate().await else {
+    let order = || CertificateOrder { acme: &acme, host: &host, tries: failures, records: Vec::new() };
+    let mut result = order().certificate().await;
+    // A server may reject any nonce (RFC 8555, section 6.5), and the client gives up after three in a row.
+    // That says nothing about the hostname, so it is no reason to back off.
+    if matches!(&result, Err(AcmeError::Server { source, .. }) if is_problem(source, "badNonce")) {
+        result = order().certificate().await;
+    }
+    let Err(error) = result else {
         return tracing::info!(host, "obtained a new certificate");
     };
     let error = chain(&error);
@@ -288,7 +294,7 @@ impl CertificateOrder<'_> {
         let identifiers = [Identifier::Dns(self.host.to_owned())];
         let wanted = NewOrder::new(&identifiers);
         let mut order = self.account().await?.new_order(&wanted).await;
-        if order.as_ref().is_err_and(is_unknown) {
+        if order.as_ref().is_err_and(|error| is_problem(error, "accountDoesNotExist")) {
             self.forget_account().await?;
             order = self.account().await?.new_order(&wanted).await;
         }
@@ -488,10 +494,10 @@ impl CertificateOrder<'_> {
     }
 }
 
-/// Returns whether the server reported that the account does not exist.
-fn is_unknown(error: &instant_acme::Error) -> bool {
+/// Returns whether the server reported this type of error (RFC 8555, section 6.7).
+fn is_problem(error: &instant_acme::Error, name: &str) -> bool {
     let instant_acme::Error::Api(problem) = error else { return false };
-    problem.r#type.as_deref().is_some_and(|kind| kind.ends_with(":accountDoesNotExist"))
+    problem.r#type.as_deref().and_then(|it| it.strip_prefix("urn:ietf:params:acme:error:")) == Some(name)
 }
 
 /// Transport that sends ACME requests with the node's proxy settings and CA certificate directories.
