@@ -43,6 +43,13 @@ pub fn set_team(labels: &mut BTreeMap<String, String>, team: &str) {
     };
 }
 
+/// Returns the labels of an object of `team` that has no others.
+pub fn team_labels(team: &str) -> BTreeMap<String, String> {
+    let mut labels = BTreeMap::new();
+    set_team(&mut labels, team);
+    labels
+}
+
 /// Returns the suffix, with its leading dot, of the DNS names that `team` has on a network of `owner`. It is
 /// empty on the team's own networks. With it, a team cannot take a name that another one looks up.
 pub fn dns_suffix(team: &str, owner: &str) -> String {

@@ -193,9 +193,8 @@ pub struct AttachRequest {
     pub container_id: ReportedContainerId,
     /// The container's name, aliases and short ID.
     pub names: Vec<String>,
-    /// The container's team, if it is not the default one. An existing attachment keeps its team.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub team: Option<String>,
+    /// The container's team.
+    pub team: String,
     /// Requested IPv4 address, or empty.
     pub address: String,
     /// Requested IPv6 address, or empty.

@@ -53,7 +53,7 @@ impl ClusterNetworks {
         &self,
         network: &str,
         container: &ContainerId,
-        team: Option<String>,
+        team: &str,
         names: Vec<String>,
         wanted: &EndpointSpec,
     ) -> Result<Option<ClusterAttachment>, Cause> {
@@ -67,7 +67,7 @@ impl ClusterNetworks {
             network: network.to_owned(),
             container_id: container.into(),
             names,
-            team,
+            team: team.to_owned(),
             address: text(asked(IpFamily::V4)),
             ipv6_address: text(asked(IpFamily::V6)),
             ..AttachRequest::default()
@@ -100,7 +100,7 @@ impl NetworkSource for ClusterNetworks {
         &'a self,
         network: &'a str,
         container: &'a ContainerId,
-        team: Option<String>,
+        team: &'a str,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
     ) -> BoxFuture<'a, Result<Option<ClusterAttachment>, Cause>> {
@@ -111,14 +111,21 @@ impl NetworkSource for ClusterNetworks {
         &'a self,
         network_id: &'a NetworkId,
         container: &'a ContainerId,
+        team: &'a str,
         names: Vec<String>,
     ) -> BoxFuture<'a, Result<(), Cause>> {
         Box::pin(async move {
-            if self.held(container, &[network_id.as_str()]).is_none_or(|place| place.names == names) {
+            if self.held(container, &[network_id.as_str()]).is_none() {
                 return Ok(());
             }
             let (network, container_id) = (network_id.to_string(), container.into());
-            let request = AttachRequest { network, container_id, names, ..AttachRequest::default() };
+            let request = AttachRequest {
+                network,
+                container_id,
+                names,
+                team: team.to_owned(),
+                ..AttachRequest::default()
+            };
             self.cluster.attach_network(request).await.map(drop).map_err(Cause::from)
         })
     }

@@ -20,21 +20,22 @@ use std::sync::Arc;
 /// Provides attachments to cluster networks, which are not defined locally.
 pub trait NetworkSource: Send + Sync + 'static {
     /// Attaches a container to a network given by name or ID, and registers the network with [`Networks`].
-    /// `team` is `None` for the default team. Returns `None` if the network does not exist.
+    /// Returns `None` if the network does not exist.
     fn attach<'a>(
         &'a self,
         network: &'a str,
         container: &'a ContainerId,
-        team: Option<String>,
+        team: &'a str,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
     ) -> BoxFuture<'a, std::result::Result<Option<ClusterAttachment>, Cause>>;
 
-    /// Updates the DNS names of an attached container.
+    /// Updates the team and the DNS names of an attached container.
     fn rename<'a>(
         &'a self,
         network_id: &'a NetworkId,
         container: &'a ContainerId,
+        team: &'a str,
         names: Vec<String>,
     ) -> BoxFuture<'a, std::result::Result<(), Cause>>;
 

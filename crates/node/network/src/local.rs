@@ -76,13 +76,18 @@ impl Networks {
     pub fn adopt(&self, network: &Network) -> Result<()> {
         // A transfer changes the label of the team.
         let labels = &network.spec.labels;
-        let old = self
-            .lock()
-            .networks
-            .get_mut(&network.id)
-            .map(|it| std::mem::replace(&mut it.network.spec.labels, labels.clone()));
-        if let Some(old) = old {
-            return if old == *labels { Ok(()) } else { self.keep_networks() };
+        let replace = |labels| {
+            let mut inner = self.lock();
+            inner
+                .networks
+                .get_mut(&network.id)
+                .map(|it| std::mem::replace(&mut it.network.spec.labels, labels))
+        };
+        match replace(labels.clone()) {
+            Some(old) if old == *labels => return Ok(()),
+            // With the old labels back in place, the next call writes the file again.
+            Some(old) => return self.keep_networks().inspect_err(|_| drop(replace(old))),
+            None => {}
         }
         self.make(
             network.id.clone(),

@@ -125,6 +125,7 @@ async fn any_manager_answers_and_tasks_spread_over_all_nodes(store: Store) {
         network: "back".into(),
         container_id: ReportedContainerId::parse("c").expect("an id"),
         names: vec!["n".into()],
+        team: "default".into(),
         ..Default::default()
     };
     let place = worker.cluster.attach_network(request).await.expect("attach on a worker");

@@ -10,6 +10,7 @@ use gantry_model::service::{
     Service, ServiceSpec, StagedUpdate, TaskRuntime, TaskSpec, UpdateState, UpdateStatus, Version,
 };
 use gantry_model::task::{Task, TaskState, TaskStatus};
+use gantry_model::team::{set_team, team_labels, team_of};
 use gantry_model::time::Time;
 use gantry_resources::application::{give_containers, take_containers};
 use jiff::Timestamp;
@@ -212,7 +213,7 @@ fn task_ports(spec: &ServiceSpec) -> (Vec<&PortConfig>, bool) {
 }
 
 /// A request to attach a standalone container to a cluster network.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AttachmentRequest {
     /// The team of the container.
     pub team: String,
@@ -245,11 +246,9 @@ pub fn attachment(id: TaskId, node: NodeId, request: AttachmentRequest, now: Tim
         runtime: Some(TaskRuntime::Attachment),
         ..TaskSpec::default()
     };
-    let mut service_labels = Default::default();
-    gantry_model::team::set_team(&mut service_labels, &request.team);
     Task {
         id,
-        service_labels,
+        service_labels: team_labels(&request.team),
         name: request.names.into_iter().next().unwrap_or_default(),
         spec: spec.into(),
         node_id: node,
@@ -264,14 +263,15 @@ pub fn attachment(id: TaskId, node: NodeId, request: AttachmentRequest, now: Tim
     }
 }
 
-/// Returns a copy of a network attachment task with its DNS names set to `names`. If the task already has
-/// those names, returns `None`.
-pub fn renamed_attachment(task: &Task, names: &[String]) -> Option<Task> {
+/// Returns a copy of a network attachment task with this team and these DNS names, or `None` if it has them
+/// already.
+pub fn renamed_attachment(task: &Task, team: &str, names: &[String]) -> Option<Task> {
     let spec = task.spec.network_attachment_spec.as_ref()?;
-    if spec.names == names {
+    if spec.names == names && team_of(&task.service_labels) == team {
         return None;
     }
     let mut renamed = task.clone();
+    set_team(&mut renamed.service_labels, team);
     renamed.name = names.first().cloned().unwrap_or_default();
     for attachment in &mut renamed.networks_attachments {
         attachment.aliases = names.to_vec();

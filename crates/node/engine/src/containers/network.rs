@@ -12,7 +12,7 @@ use gantry_model::container::{HostAddress, NetworkMode};
 use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership};
 use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::NetworkSpec;
-use gantry_model::team::{TEAM_LABEL, team_of};
+use gantry_model::team::team_of;
 use gantry_network::{Attachment, DnsSettings, Sandbox, SandboxSpec};
 use std::cmp::Reverse;
 use std::path::PathBuf;
@@ -125,7 +125,7 @@ impl Containers {
         let unknown = || Error::NoSuchNetwork(name.to_owned());
         let Some(source) = self.sandboxes.source() else { return Err(unknown()) };
         let names = cluster_dns_names(record, &membership.wanted);
-        let team = record.spec.program.labels.get(TEAM_LABEL).cloned();
+        let team = team_of(&record.spec.program.labels);
         let given = source.attach(reference, &container.id, team, names, &membership.wanted).await;
         let ClusterAttachment { network_id, addresses } =
             given.map_err(Error::Attachment)?.ok_or_else(unknown)?;
@@ -230,10 +230,17 @@ impl Containers {
                 );
             }
         }
+        self.rename_in_cluster_networks(container).await;
+    }
+
+    /// Tells the managers a container's name and team, which make up its DNS names on other nodes.
+    pub(super) async fn rename_in_cluster_networks(&self, container: &Container) {
+        let record = container.record().clone();
         let Some(source) = self.sandboxes.source() else { return };
+        let team = team_of(&record.spec.program.labels);
         for membership in record.networks.values().filter(|one| self.is_cluster_network(&record, one)) {
             let names = cluster_dns_names(&record, &membership.wanted);
-            if let Err(error) = source.rename(&membership.network_id, &record.id, names).await {
+            if let Err(error) = source.rename(&membership.network_id, &record.id, team, names).await {
                 let error = gantry_model::error::chain(&*error);
                 tracing::warn!(
                     container = record.id.short(),

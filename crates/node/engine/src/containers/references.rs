@@ -9,6 +9,35 @@ use crate::record::Record;
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
 use gantry_model::id::NetworkId;
 use gantry_model::team::{CONFINED_LABEL, Transfer, set_team, team_of};
+use std::sync::Arc;
+
+/// Where a container gets a namespace from.
+#[derive(PartialEq)]
+enum Origin {
+    Own,
+    Host,
+    Container,
+}
+
+/// Returns the namespaces that containers can share, by their names in `/proc/PID/ns`.
+fn namespace_origins(spec: &Spec) -> [(&'static str, Origin); 3] {
+    let network = match spec.network {
+        NetworkMode::Container(_) => Origin::Container,
+        NetworkMode::Host => Origin::Host,
+        _ => Origin::Own,
+    };
+    let pid = match spec.pid {
+        PidMode::Container(_) => Origin::Container,
+        PidMode::Host => Origin::Host,
+        _ => Origin::Own,
+    };
+    let ipc = match spec.ipc {
+        Some(IpcMode::Container(_)) => Origin::Container,
+        Some(IpcMode::Host) => Origin::Host,
+        _ => Origin::Own,
+    };
+    [("net", network), ("pid", pid), ("ipc", ipc)]
+}
 
 impl Containers {
     /// Applies `transfers`, which must be in order, to the containers that existed at their time. Then kills
@@ -44,6 +73,9 @@ impl Containers {
             }
             set(team);
             self.index.save(&container).await.inspect_err(|_| set(team_of(&old)))?;
+            // The caller applies an assignment, and must not wait for the managers.
+            let (this, container) = (self.clone(), Arc::clone(&container));
+            gantry_task::spawn(async move { this.rename_in_cluster_networks(&container).await });
         }
         for container in self.index.all() {
             let record = container.record().clone();
@@ -53,8 +85,13 @@ impl Containers {
             {
                 tracing::warn!(container = %container.id, "killed a container that uses an application of another team");
             }
-            let team = team_of(&record.spec.program.labels).to_owned();
-            self.sandboxes.change_team(record.sandbox_id(), team).await?;
+        }
+        for container in self.index.all() {
+            let (sandbox, team) = {
+                let record = container.record();
+                (record.sandbox_id(), team_of(&record.spec.program.labels).to_owned())
+            };
+            self.sandboxes.change_team(sandbox, team).await?;
         }
         Ok(())
     }
@@ -81,27 +118,19 @@ impl Containers {
     /// Returns whether a container has joined a namespace that one of another team has created. It may have
     /// done so through a third container, which may be gone, so this compares the namespaces themselves.
     fn is_in_foreign_namespace(&self, container: &Container, record: &Record) -> bool {
-        let kinds = |spec: &Spec| {
-            [
-                (
-                    "net",
-                    matches!(spec.network, NetworkMode::Container(_)),
-                    matches!(spec.network, NetworkMode::Host),
-                ),
-                ("pid", matches!(spec.pid, PidMode::Container(_)), spec.pid == PidMode::Host),
-                ("ipc", matches!(spec.ipc, Some(IpcMode::Container(_))), spec.ipc == Some(IpcMode::Host)),
-            ]
-        };
         let namespace =
             |it: &Container, kind| std::fs::read_link(format!("/proc/{}/ns/{kind}", it.run()?.pid)).ok();
-        let joined =
-            kinds(&record.spec).into_iter().filter(|(_, is_joined, _)| *is_joined && !record.is_transient());
-        joined.filter_map(|(kind, ..)| Some((kind, namespace(container, kind)?))).any(|(kind, own)| {
+        let joined = namespace_origins(&record.spec)
+            .into_iter()
+            .filter(|(_, origin)| *origin == Origin::Container && !record.is_transient());
+        joined.filter_map(|(kind, _)| Some((kind, namespace(container, kind)?))).any(|(kind, own)| {
             self.index.all().iter().any(|other| {
-                let spec = other.record().spec.clone();
-                team_of(&spec.program.labels) != team_of(&record.spec.program.labels)
-                    && kinds(&spec).contains(&(kind, false, false))
-                    && namespace(other, kind).as_ref() == Some(&own)
+                let is_foreign_owner = |spec: &Spec| {
+                    team_of(&spec.program.labels) != team_of(&record.spec.program.labels)
+                        && namespace_origins(spec).contains(&(kind, Origin::Own))
+                };
+                let is_foreign_owner = is_foreign_owner(&other.record().spec);
+                is_foreign_owner && namespace(other, kind).as_ref() == Some(&own)
             })
         })
     }

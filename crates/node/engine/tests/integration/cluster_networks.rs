@@ -21,7 +21,7 @@ impl NetworkSource for Cluster {
         &'a self,
         network: &'a str,
         _container: &'a ContainerId,
-        _team: Option<String>,
+        _team: &'a str,
         names: Vec<String>,
         _wanted: &'a EndpointSpec,
     ) -> BoxFuture<'a, std::result::Result<Option<ClusterAttachment>, Cause>> {
@@ -48,6 +48,7 @@ impl NetworkSource for Cluster {
         &'a self,
         network_id: &'a NetworkId,
         _container: &'a ContainerId,
+        _team: &'a str,
         names: Vec<String>,
     ) -> BoxFuture<'a, std::result::Result<(), Cause>> {
         Box::pin(async move {
@@ -134,7 +135,7 @@ impl NetworkSource for ById {
         &'a self,
         _network: &'a str,
         container: &'a ContainerId,
-        team: Option<String>,
+        team: &'a str,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
     ) -> BoxFuture<'a, std::result::Result<Option<ClusterAttachment>, Cause>> {
@@ -145,9 +146,10 @@ impl NetworkSource for ById {
         &'a self,
         network_id: &'a NetworkId,
         container: &'a ContainerId,
+        team: &'a str,
         names: Vec<String>,
     ) -> BoxFuture<'a, std::result::Result<(), Cause>> {
-        self.0.rename(network_id, container, names)
+        self.0.rename(network_id, container, team, names)
     }
 
     fn detach<'a>(&'a self, network_id: &'a NetworkId, container: &'a ContainerId) -> BoxFuture<'a, ()> {

@@ -6,7 +6,7 @@ use crate::Principal;
 use crate::resource::Resource;
 use gantry_http_server::ApiError;
 use gantry_model::network::NetworkSpec;
-use gantry_model::team::TEAM_LABEL;
+use gantry_model::team::team_labels;
 use gantry_rbac::{Kind, Limit, Operation, Verb};
 use http::StatusCode;
 
@@ -76,7 +76,7 @@ pub fn create(
 /// Fails if the network cannot be resolved or the principal may not use it.
 pub async fn join(authorizer: &Authorizer, host: Admission<'_>, reference: &str) -> Result<String, ApiError> {
     let name = if reference == "default" { "bridge" } else { reference };
-    let team = [(TEAM_LABEL.to_owned(), host.team().to_owned())].into();
+    let team = team_labels(host.team());
     let network = match crate::lookup::network(authorizer, name, None).await {
         // A worker learns about a cluster network only when a container joins it, and checks its team then.
         Err(error)

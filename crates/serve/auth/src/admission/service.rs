@@ -15,7 +15,7 @@ use gantry_model::service::{
     ServiceMode, ServiceSpec,
 };
 use gantry_model::task_volume::{NamePattern, Replica};
-use gantry_model::team::{CONFINED_LABEL, Claim, SCHEDULER_LABEL, TEAM_LABEL, team_of};
+use gantry_model::team::{CONFINED_LABEL, Claim, SCHEDULER_LABEL, TEAM_LABEL, team_labels, team_of};
 use gantry_planner::settings::ServiceSettings;
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find};
@@ -178,7 +178,7 @@ fn check_claims(
         let mut all = state.nodes().iter().flat_map(|node| node.claims.iter().map(move |it| (node, it)));
         if let Some((node, (owner, _))) = all.find(|(_, (owner, own))| *owner != team && own.contains(&claim))
         {
-            let labels = [(TEAM_LABEL.to_owned(), owner.clone())].into();
+            let labels = team_labels(owner);
             let mut holder = principal.describe_team(&labels);
             if principal.is_unlimited() {
                 holder += &format!(", in a container on node {}", node.description.hostname);

@@ -10,7 +10,7 @@ use gantry_http_server::ApiError;
 use gantry_model::cluster_volume::{ClusterVolume, ClusterVolumeSpec, GROUP_PREFIX};
 use gantry_model::container::Mount;
 use gantry_model::task_volume::{FILESYSTEM_OPTION, SIZE_LABEL};
-use gantry_model::team::{TEAM_LABEL, team_of};
+use gantry_model::team::{team_labels, team_of};
 use gantry_planner::{State, cluster_volume};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 
@@ -101,7 +101,7 @@ pub(super) fn mount_from_cluster(host: Admission<'_>, state: &State, mount: &Mou
     // A template could complete the prefix of a group.
     let fixed = source.split("{{").next().unwrap_or_default();
     let is_group = source.starts_with(GROUP_PREFIX) || fixed != source && GROUP_PREFIX.starts_with(fixed);
-    let labels = [(TEAM_LABEL.to_owned(), host.team().to_owned())].into();
+    let labels = team_labels(host.team());
     host.require(&Operation::new(Verb::Use, Kind::Volume, if is_group { "" } else { source }, &labels))
 }
 

@@ -7,6 +7,7 @@ use crate::manager::Manager;
 use crate::request::{ADDRESS_TIMEOUT, AttachRequest, Reply};
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::task::{Task, TaskState};
+use gantry_model::team::check_name;
 use gantry_planner::{Change, ClusterNetwork, Object, State, edit, find};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,17 +19,19 @@ const ADDRESS_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Attaches a container to a network and waits until an IP address is allocated. If the container is already
 /// attached, updates the attachment's DNS names and returns the existing attachment.
 pub async fn attach(manager: &Manager, request: AttachRequest) -> Result<Reply> {
+    check_name(&request.team)
+        .map_err(|error| Error::precondition(format!("cannot attach a container of this team: {error}")))?;
     let fresh = TaskId::from_random(random()?);
     let (task, network) = commit(manager, |state| {
         let network = find::network(state, &request.network)?;
         check(&network)?;
         if let Some(known) = existing(state, &request, &network) {
-            let renamed = edit::renamed_attachment(&known, &request.names);
+            let renamed = edit::renamed_attachment(&known, &request.team, &request.names);
             let change = renamed.map(|task| Change::replace(Object::Task(Box::new(task))));
             return Ok((change.into_iter().collect(), (known.id.clone(), network)));
         }
         let wanted = edit::AttachmentRequest {
-            team: request.team.clone().unwrap_or_else(|| gantry_model::team::DEFAULT_TEAM.to_owned()),
+            team: request.team.clone(),
             network: network.network.id.clone(),
             container_id: request.container_id.clone(),
             names: request.names.clone(),

@@ -173,6 +173,7 @@ async fn a_container_joins_and_leaves_a_cluster_network() {
         network: "back".into(),
         container_id: ReportedContainerId::parse("c1").expect("an id"),
         names: vec!["alpha".into()],
+        team: "default".into(),
         ..AttachRequest::default()
     };
     let place = machine.cluster.attach_network(request.clone()).await.expect("attach");
@@ -186,12 +187,14 @@ async fn a_container_joins_and_leaves_a_cluster_network() {
     let renamed = AttachRequest { names: vec!["beta".into(), "c1".into()], ..request };
     let moved = machine.cluster.attach_network(renamed.clone()).await.expect("renamed");
     assert_eq!((&moved.task, &moved.addresses), (&place.task, &place.addresses));
-    until("all nodes find it by its new names", WAIT_TIMEOUT, || async {
+    let has_names = |expected: [&str; 2]| {
         let overlay = machine.containers.overlays.lock().unwrap().last().cloned().expect("overlay");
-        let names = overlay.networks.iter().flat_map(|known| &known.endpoints).map(|e| e.names.clone());
-        names.collect::<Vec<_>>() == [renamed.names.clone()]
-    })
-    .await;
+        overlay.networks.iter().flat_map(|known| &known.endpoints).flat_map(|it| &it.names).eq(expected)
+    };
+    until("all nodes find it by its new names", WAIT_TIMEOUT, || async { has_names(["beta", "c1"]) }).await;
+    machine.cluster.attach_network(AttachRequest { team: "shop".into(), ..renamed.clone() }).await.unwrap();
+    let qualified = ["beta.shop.internal", "c1.shop.internal"];
+    until("its names have the suffix of its new team", WAIT_TIMEOUT, || async { has_names(qualified) }).await;
     let place = machine.cluster.attachments().expect("list").remove(0);
     assert_eq!(place.names, renamed.names);
     machine.stop().await;
@@ -207,10 +210,7 @@ async fn a_container_joins_and_leaves_a_cluster_network() {
         machine.cluster.remove_network("back").await.is_ok()
     })
     .await;
-    let missing = machine
-        .cluster
-        .attach_network(AttachRequest { network: "none".into(), ..AttachRequest::default() })
-        .await;
+    let missing = machine.cluster.attach_network(AttachRequest { network: "none".into(), ..renamed }).await;
     assert_eq!(missing.expect_err("missing").kind, ErrorKind::NotFound);
 }
 

@@ -15,7 +15,7 @@ use gantry_model::plan::PlanState;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{Service, ServiceSpec, TaskSpec, UpdateState};
 use gantry_model::task::{Task, TaskState};
-use gantry_model::team::{DEFAULT_TEAM, Transfer, set_team, team_of};
+use gantry_model::team::{DEFAULT_TEAM, Transfer, set_team, team_labels, team_of};
 use gantry_rbac::record::{Entry, RecordType};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::application::{Application, is_part_of};
@@ -163,9 +163,7 @@ fn shared_volume(state: &State, transfer: &Transfer) -> Option<String> {
     let own = BTreeSet::from_iter(own.map(|(_, mount)| &mount.source));
     mounts.iter().find_map(|(spec, Mount { source, .. })| {
         let may_use = |user: &str, owner: &str| {
-            let mut labels = Labels::new();
-            set_team(&mut labels, owner);
-            team::may_use(state, user, &Operation::new(Verb::Use, Kind::Volume, source, &labels))
+            team::may_use(state, user, &Operation::new(Verb::Use, Kind::Volume, source, &team_labels(owner)))
         };
         let (from, to, team) = (transfer.from.as_str(), transfer.to.as_str(), team_of(&spec.labels));
         let (user, owner) = match (moves(spec), own.contains(source)) {

@@ -6,7 +6,7 @@ use crate::daemon::Shared;
 use gantry_auth::{AuditEvent, Principal};
 use gantry_endpoints::auth::{CreateTeam, InspectTeam, ListTeams, RemoveTeam, UpdateTeam};
 use gantry_http_server::ApiError;
-use gantry_model::team::{DEFAULT_TEAM, TEAM_LABEL, check_name};
+use gantry_model::team::{DEFAULT_TEAM, check_name, team_labels};
 use gantry_rbac::api::RecordView;
 use gantry_rbac::edit::Step;
 use gantry_rbac::record::Team;
@@ -36,7 +36,7 @@ pub async fn inspect(
     InspectTeam { name }: InspectTeam,
 ) -> Result<RecordView<Team>, ApiError> {
     // The members of a team need to know its shares and limits.
-    let labels = [(TEAM_LABEL.to_owned(), name.clone())].into();
+    let labels = team_labels(&name);
     if !principal.may(&Operation::new(Verb::Read, Kind::Service, "", &labels)) {
         principal.require(&Operation::on_all(Verb::Read, Kind::Rights))?;
     }
