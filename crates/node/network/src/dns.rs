@@ -16,6 +16,7 @@ use gantry_linux::netlink::Socket;
 use gantry_linux::netns::NetNs;
 use gantry_linux::nft::{ChainKind, Family, Hook, Rule, Transaction};
 use gantry_model::id::{NetworkId, SandboxId};
+use gantry_model::network::is_predefined;
 use gantry_model::overlay::OverlayNetwork;
 use gantry_model::shared::Shared;
 use parking_lot::{Mutex, MutexGuard};
@@ -292,7 +293,7 @@ impl Dns {
             networks: record
                 .endpoints
                 .iter()
-                .filter(|e| is_named(&e.endpoint.network_name))
+                .filter(|e| !is_predefined(&e.endpoint.network_name))
                 .map(presence)
                 .collect(),
             servers: self.servers(record, reach),
@@ -395,12 +396,6 @@ fn zone_changes(old: &ClusterNetworks, new: &ClusterNetworks) -> BTreeMap<Networ
         Some((id.clone(), Some(change)))
     });
     changed.chain(gone).collect()
-}
-
-/// Returns whether container names resolve on a network. As in Docker, container names do not resolve on the
-/// predefined networks.
-pub(crate) fn is_named(network: &str) -> bool {
-    !matches!(network, "bridge" | "none" | "host")
 }
 
 fn presence(record: &crate::store::EndpointRecord) -> EndpointNames {

@@ -14,6 +14,7 @@ use crate::sandbox::{Attachment, Endpoint, EndpointAddress, PortSpec, SandboxSpe
 use crate::store::{EndpointRecord, PortRecord, SandboxRecord};
 use gantry_linux::netlink::link::{Mac, Port};
 use gantry_model::id::{EndpointId, NetworkId};
+use gantry_model::network::is_predefined;
 use gantry_model::overlay::{IpFamily, OverlayNetwork, Subnet, Transport};
 use gantry_model::team::{DEFAULT_TEAM, dns_suffix, team_of};
 use std::net::IpAddr;
@@ -96,7 +97,7 @@ impl Networks {
     pub(crate) fn name_suffix(&self, inner: &Inner, id: &NetworkId, wanted: &Attachment) -> Option<String> {
         let team = wanted.team.as_deref()?;
         Some(match inner.networks.get(id).map(|it| &it.network.spec) {
-            Some(spec) if !crate::dns::is_named(&spec.name) => return None,
+            Some(spec) if is_predefined(&spec.name) => return None,
             Some(spec) => dns_suffix(team, team_of(&spec.labels)),
             None => {
                 dns_suffix(team, self.overlay.network(id.as_str())?.team.as_deref().unwrap_or(DEFAULT_TEAM))
@@ -116,7 +117,6 @@ impl Networks {
                 let (container, network) = (container.name.clone(), network_name.to_owned());
                 return Err(NetworkError::AlreadyConnected { container, network });
             }
-
             let suffix = self.name_suffix(inner, network_id, wanted).unwrap_or_default();
             Ok(Endpoint {
                 id: EndpointId::from_random(random_bytes()?),
@@ -137,7 +137,6 @@ impl Networks {
                 let Some(network) = self.overlay.network(&wanted.network) else {
                     return Err(NetworkError::NotFound(wanted.network.clone()));
                 };
-
                 let endpoint = base(&network.id, &network.name, "eth")?;
                 return self.plan_overlay(inner, endpoint, &network, wanted);
             }
@@ -151,7 +150,6 @@ impl Networks {
                 network.spec.name, network.spec.driver
             )));
         }
-
         let mut endpoint = base(&network.id, &network.spec.name, options::prefix(&network.spec)?)?;
         let wiring = local.driven.wiring(!container.publish.is_empty())?;
         let own = container.sysctls.iter().map(|(name, value)| (name.clone(), value));

@@ -13,6 +13,7 @@ use crate::store::SandboxRecord;
 use gantry_linux::netns::NetNs;
 use gantry_model::host_networks::HostNetworks;
 use gantry_model::id::{NetworkId, SandboxId};
+use gantry_model::network::is_predefined;
 use gantry_model::network::{IpamConfig, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::subnet::unique_local;
@@ -660,10 +661,6 @@ pub(crate) fn find<'a>(inner: &'a Inner, reference: &str) -> Result<&'a LocalNet
         [] => Err(NetworkError::NotFound(reference.to_owned())),
         many => Err(NetworkError::Ambiguous(reference.to_owned(), many.len())),
     }
-}
-
-fn is_predefined(name: &str) -> bool {
-    matches!(name, "bridge" | "host" | "none")
 }
 
 fn now() -> String {

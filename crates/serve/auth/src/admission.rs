@@ -26,6 +26,7 @@ use crate::Authorizer;
 use crate::Principal;
 use crate::resource::{Resource, kind_of_data};
 use gantry_http_server::ApiError;
+use gantry_model::network::is_predefined;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::LABEL_STACK;
 use gantry_model::team::{TEAM_LABEL, team_of};
@@ -195,7 +196,7 @@ pub fn resource(
 ) -> Result<(), ApiError> {
     match (verb, resource.kind) {
         (Verb::Exec, Kind::Container) => container::enter(authorizer, principal, &resource.id).map(drop),
-        (Verb::Read, Kind::Network) if network::is_predefined(&resource.name) => {
+        (Verb::Read, Kind::Network) if is_predefined(&resource.name) => {
             principal.require_some(verb, resource.kind)
         }
         _ => principal.require(&resource.operation(verb)),
@@ -229,7 +230,7 @@ pub fn check_name_is_free(
             .ok()
             .filter(|it| it.name == name)
             .map(|it| it.spec.program.labels.clone()),
-        Kind::Network if !network::is_predefined(name) => {
+        Kind::Network if !is_predefined(name) => {
             let local = node.networks.inspect(name).ok().map(|it| it.spec).filter(|it| it.name == name);
             local.or_else(|| Some(state.network_named(name)?.network.spec.clone())).map(|it| it.labels)
         }

@@ -16,6 +16,7 @@ use crate::object::ClusterNetwork;
 use crate::state::State;
 use gantry_model::http_ingress::uses_http_ingress;
 use gantry_model::id::NodeId;
+use gantry_model::network::is_predefined;
 use gantry_model::node::Node;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{NetworkAttachmentConfig, PublishMode, Service, ServiceSpec};
@@ -26,8 +27,7 @@ use std::sync::Arc;
 /// Returns whether `target` names a node-local network. These are `host`, `none`, `bridge` and names of the
 /// form `node/NAME`. The cluster neither tracks node-local networks nor assigns their addresses.
 pub fn is_of_node(target: &str) -> bool {
-    matches!(target, "host" | "none" | "bridge")
-        || target.starts_with(NetworkAttachmentConfig::NODE_LOCAL_PREFIX)
+    is_predefined(target) || target.starts_with(NetworkAttachmentConfig::NODE_LOCAL_PREFIX)
 }
 
 /// Returns whether a task is missing the `ingress` address that its service requires. This happens if the

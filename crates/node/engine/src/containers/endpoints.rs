@@ -7,6 +7,7 @@ use crate::sandboxes::error;
 use gantry_model::container::{BoundAddress, HostAddress, HostPort, NetworkMode, Port, Spec};
 use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership, Memberships};
 use gantry_model::id::NetworkId;
+use gantry_model::network::is_predefined;
 use gantry_model::overlay::Transport;
 use gantry_network::{Attachment, DnsSettings, PortSpec, Sandbox, options};
 use std::collections::BTreeMap;
@@ -107,7 +108,7 @@ pub(crate) fn check(network: &str, membership: &Membership) -> Result<()> {
     if network == "bridge" && !wanted.links.is_empty() {
         return Err(invalid("links on the default network can only be set when the container is created"));
     }
-    if !wanted.addresses.is_empty() && matches!(network, "bridge" | "host" | "none") {
+    if !wanted.addresses.is_empty() && is_predefined(network) {
         return Err(invalid(
             "invalid endpoint settings: user specified IP address is supported on user defined networks only",
         ));

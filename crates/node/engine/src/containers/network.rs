@@ -12,6 +12,7 @@ use gantry_model::container::{HostAddress, NetworkMode};
 use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership};
 use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::NetworkSpec;
+use gantry_model::network::is_predefined;
 use gantry_model::team::team_of;
 use gantry_network::{Attachment, DnsSettings, Sandbox, SandboxSpec};
 use std::cmp::Reverse;
@@ -146,7 +147,7 @@ impl Containers {
 
     fn check_network_team(&self, record: &Record, network: &NetworkSpec) -> Result<()> {
         // A build step has no labels, and has been admitted on this node.
-        if record.is_transient() || matches!(network.name.as_str(), "bridge" | "host" | "none") {
+        if record.is_transient() || is_predefined(&network.name) {
             return Ok(());
         }
         self.context.teams.check(&record.spec.program.labels, "network", &network.name, &network.labels)

@@ -19,6 +19,7 @@ use gantry_engine::{ContainerView, Event};
 use gantry_executor::LABEL_TASK_ID;
 use gantry_http_server::{ApiError, Json, JsonWithWarnings, Reply, RequestContext, stream};
 use gantry_linux::netlink::link::Mac;
+use gantry_model::network::is_predefined;
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::overlay::IpFamily;
 use gantry_model::service::NetworkAttachmentConfig;
@@ -76,7 +77,7 @@ async fn all(daemon: &Daemon) -> Vec<Network> {
 }
 
 fn predefined(network: &Network) -> bool {
-    admission::network::is_predefined(&network.spec.name)
+    is_predefined(&network.spec.name)
 }
 
 /// Returns whether any container is connected to the network or configured to use it.

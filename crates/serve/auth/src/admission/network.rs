@@ -6,6 +6,7 @@ use crate::Principal;
 use crate::resource::Resource;
 use gantry_http_server::ApiError;
 use gantry_model::network::NetworkSpec;
+use gantry_model::network::is_predefined;
 use gantry_model::team::team_labels;
 use gantry_rbac::{Kind, Limit, Operation, Verb};
 use http::StatusCode;
@@ -19,11 +20,6 @@ const OPTIONS: [&str; 6] = [
     "com.docker.network.enable_ipv4",
     "com.docker.network.enable_ipv6",
 ];
-
-/// Returns whether `name` is a predefined network, which exists on every node and belongs to no team.
-pub fn is_predefined(name: &str) -> bool {
-    matches!(name, "bridge" | "host" | "none")
-}
 
 /// Returns whether a network is visible to the principal.
 pub fn is_seen(principal: &Principal, spec: &NetworkSpec) -> bool {

@@ -9,6 +9,7 @@ use gantry_engine::{Containers, ImportRequest, StateView};
 use gantry_model::container::{ContainerStatus, IpcMode, Log, NetworkMode, PidMode, ReadOnlyDepth, Spec};
 use gantry_model::digest::ImageId;
 use gantry_model::id::ContainerId;
+use gantry_model::network::is_predefined;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -302,7 +303,7 @@ impl<'p> Planner<'p> {
             let of_swarm =
                 self.work.swarm.iter().flat_map(|swarm| &swarm.networks).any(|spec| spec.name == name);
             let is_local = self.work.networks.iter().any(|network| network.spec.name == name);
-            if !is_local && !of_swarm && !matches!(name.as_str(), "bridge" | "host" | "none") {
+            if !is_local && !of_swarm && !is_predefined(&name) {
                 return Err(Obstacle::Needs(Kind::Network, name));
             }
             let given = &endpoint.settings;

@@ -8,6 +8,7 @@ use gantry_api::migration::Kind;
 use gantry_cluster::InitRequest;
 use gantry_engine::Containers;
 use gantry_model::network::NetworkSpec;
+use gantry_model::network::is_predefined;
 use gantry_model::node::{Node, NodeSpec};
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{Service, ServiceSpec};
@@ -200,9 +201,7 @@ impl Planner<'_> {
         let Some(container) = &spec.task_template.container_spec else {
             return Err(Obstacle::NoContainerSpec);
         };
-        let is_there = |name: &str| {
-            matches!(name, "host" | "bridge" | "none") || work.networks.iter().any(|spec| spec.name == name)
-        };
+        let is_there = |name: &str| is_predefined(name) || work.networks.iter().any(|spec| spec.name == name);
         if let Some(network) = spec.task_template.networks.iter().find(|network| !is_there(&network.target)) {
             return lacks(Kind::Network, &network.target);
         }

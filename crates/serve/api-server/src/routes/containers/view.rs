@@ -10,6 +10,7 @@ use gantry_api::time;
 use gantry_engine::{ContainerView, HealthStatus, StateView};
 use gantry_model::container::{self, BoundAddress, ContainerStatus};
 use gantry_model::duration;
+use gantry_model::network::is_predefined;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -167,7 +168,7 @@ pub fn inspect(container: &ContainerView) -> ContainerInspect {
 pub fn add_old_aliases(answer: &mut ContainerInspect) {
     let names = [answer.id.get(..12).unwrap_or_default(), &answer.config.hostname];
     let networks = answer.network_settings.networks.iter_mut();
-    for (_, endpoint) in networks.filter(|(name, _)| !matches!(name.as_str(), "bridge" | "host" | "none")) {
+    for (_, endpoint) in networks.filter(|(name, _)| !is_predefined(name)) {
         let aliases = endpoint.aliases.get_or_insert_default();
         for name in names {
             if !aliases.iter().any(|alias| alias == name) {

@@ -2,9 +2,9 @@
 
 use crate::daemon::Daemon;
 use gantry_auth::Principal;
-use gantry_auth::admission::network::is_predefined;
 use gantry_auth::resource::{Resource, sees_resource};
 use gantry_engine::Event;
+use gantry_model::network::is_predefined;
 use gantry_planner::kinds;
 use gantry_rbac::{Identity, Kind, Operation, Verb};
 use gantry_resources::ResourceKey;
