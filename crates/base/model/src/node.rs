@@ -389,6 +389,9 @@ pub struct NodeStatus {
     /// reach it.
     #[serde(rename = "GantryGone", skip_serializing_if = "std::ops::Not::not")]
     pub gone: bool,
+    /// Whether the node has told the managers that it leaves the cluster, and has not come back.
+    #[serde(rename = "GantryLeft", skip_serializing_if = "std::ops::Not::not")]
+    pub left: bool,
 }
 
 string_enum! {

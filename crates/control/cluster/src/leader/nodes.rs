@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
 use gantry_planner::failure_detector::{self, Evidence, FailureDetector, MAX_MISSED_HEARTBEATS};
-use gantry_planner::node_name;
 use gantry_planner::{Change, State, clock, lease};
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
@@ -192,17 +191,16 @@ fn diagnosis(term: &Term, id: &NodeId) -> String {
 /// Marks a node as down if `is_due` returns true. `is_due` may also modify the node.
 async fn mark(term: &Term, id: &NodeId, message: &str, is_due: impl Fn(&mut Node) -> bool) {
     let changed = term.manager.change_node(id, |node| {
-        let change = is_due(node);
-        if change && node_name::has_left(node) {
-            // Its message frees its name.
-            node.status.state = NodeState::Down;
-        } else if change {
-            node.status.state = NodeState::Down;
+        if !is_due(node) {
+            return false;
+        }
+        node.status.state = NodeState::Down;
+        if !node.status.left {
             tracing::warn!(node = %node.id, hostname = %node.description.hostname, message, "a node is down");
             term.manager.sessions.dismiss(id);
             message.clone_into(&mut node.status.message);
         }
-        change
+        true
     });
     if let Err(error) = changed.await {
         tracing::debug!(%error, node = %id, "failed to mark a node as down; retrying");

@@ -599,7 +599,8 @@ impl Dispatcher for DispatcherService {
         self.manager.sessions.dismiss(&subject.node_id);
         let changed = self.manager.change_node(&subject.node_id, |node| {
             node.status.state = NodeState::Down;
-            node.status.message = node_name::LEFT_MESSAGE.into();
+            node.status.message = "the node left the swarm".into();
+            node.status.left = true;
             true
         });
         changed.await.map_err(|e| self.manager.refused(e))?;

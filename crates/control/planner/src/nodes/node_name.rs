@@ -5,10 +5,8 @@
 
 use crate::state::State;
 use gantry_model::id::NodeId;
-use gantry_model::node::{Node, NodeRole, NodeState};
+use gantry_model::node::{Node, NodeRole};
 
-/// The status message of a node that has left the cluster.
-pub const LEFT_MESSAGE: &str = "the node left the swarm";
 /// The number of characters of its ID that tell a node from another one with the same hostname.
 const SUFFIX_LEN: usize = 6;
 
@@ -17,7 +15,7 @@ pub fn choose(state: &State, node: &Node, hostname: &str) -> String {
     let current = node.description.hostname.as_str();
     let may_change = current.is_empty() || node.spec.role == NodeRole::Manager && node.spec.name.is_empty();
     let wanted = if may_change { hostname } else { current };
-    if wanted == current && !has_left(node) {
+    if wanted == current && !node.status.left {
         return current.to_owned();
     }
     let id = node.id.as_str();
@@ -32,11 +30,6 @@ pub fn choose(state: &State, node: &Node, hostname: &str) -> String {
 /// that has left holds no name, so that its machine can join again.
 pub(crate) fn holder<'s>(state: &'s State, own: &NodeId, name: &str) -> Option<&'s Node> {
     let mut others =
-        state.nodes().iter().map(AsRef::as_ref).filter(|it: &&Node| it.id != *own && !has_left(it));
+        state.nodes().iter().map(AsRef::as_ref).filter(|it: &&Node| it.id != *own && !it.status.left);
     others.find(|it| it.description.hostname.eq_ignore_ascii_case(name))
-}
-
-/// Returns whether a node has told the managers that it leaves, and has not come back.
-pub fn has_left(node: &Node) -> bool {
-    node.status.state != NodeState::Ready && node.status.message == LEFT_MESSAGE
 }

@@ -459,6 +459,7 @@ impl State {
                 let known = self.node(&node.id).filter(|old| old.status.state == node.status.state);
                 node.status.since = known.map_or(Some(moment.now), |old| old.status.since);
                 node.status.gone &= node.status.state == NodeState::Down;
+                node.status.left &= node.status.state != NodeState::Ready;
             }
             Object::Service(service) => {
                 let stored = self.service(&service.id);

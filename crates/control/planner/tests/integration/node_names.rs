@@ -39,9 +39,7 @@ fn no_node_takes_the_name_of_another_even_while_that_is_down() {
 #[test]
 fn a_machine_that_has_left_joins_again_under_its_name() {
     let mut world = World::new(2);
-    world.change_node(2, |it| {
-        (it.status.state, it.status.message) = (NodeState::Down, node_name::LEFT_MESSAGE.into())
-    });
+    world.change_node(2, |it| (it.status.state, it.status.left) = (NodeState::Down, true));
     assert_eq!(joins(&mut world, 3, "host2"), "host2");
     assert_eq!(connects(&mut world, 2, "host2"), "host2-n00002");
 }
