@@ -246,7 +246,7 @@ fn removal(site: &Fixture) {
     ));
     has(&root.fails("team rm shop").err, &["socket shop still refers to it"]);
     root.ok("socket rm shop");
-    has(&root.fails("team rm shop").err, &["it still has the service shop_web"]);
+    has(&root.fails("team rm shop").err, &["it still has the service shop_web", "the application shop"]);
     root.ok("down -v -p shop");
     assert!(site.all().iter().all(|docker| docker.ok("volume ls -q").is_empty()));
     root.ok("quota create shop --services 5");

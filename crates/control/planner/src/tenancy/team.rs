@@ -43,8 +43,9 @@ fn record<'s>(state: &'s State, team: &str) -> Option<&'s Team> {
 ///
 /// Fails while it owns a cluster object, which a later team with its name would get.
 pub fn check_removal(state: &State, team: &str) -> Result<(), ValidationError> {
+    const MAX_NAMED: usize = 20;
     let services = state.services().iter().map(|it| ("service", &it.spec.name, &it.spec.labels));
-    let mut all = services
+    let all = services
         .chain(state.networks().iter().map(|it| ("network", &it.network.spec.name, &it.network.spec.labels)))
         .chain(state.secrets().iter().map(|it| ("secret", &it.spec.name, &it.spec.labels)))
         .chain(state.configs().iter().map(|it| ("config", &it.spec.name, &it.spec.labels)))
@@ -59,9 +60,15 @@ pub fn check_removal(state: &State, team: &str) -> Result<(), ValidationError> {
         Quota::KIND => name == team,
         _ => team_of(labels) == team && kind != Removal::KIND,
     };
-    all.find(|(kind, name, labels)| is_its(kind, name, labels)).map_or(Ok(()), |(kind, name, _)| {
-        Err(ValidationError::Precondition(format!(
-            "cannot remove team {team}: it still has the {kind} {name}"
-        )))
-    })
+    let mut own = all.filter(|(kind, name, labels)| is_its(kind, name, labels));
+    let named =
+        Vec::from_iter(own.by_ref().take(MAX_NAMED).map(|(kind, name, _)| format!("the {kind} {name}")));
+    if named.is_empty() {
+        return Ok(());
+    }
+    let rest = Some(own.count()).filter(|it| *it > 0).map(|it| format!(" and {it} more")).unwrap_or_default();
+    Err(ValidationError::Precondition(format!(
+        "cannot remove team {team}: it still has {}{rest}",
+        named.join(", ")
+    )))
 }
