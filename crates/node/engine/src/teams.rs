@@ -3,7 +3,7 @@
 //! Admission checks what it can see. The node has the last word, because only it knows which object has a
 //! name at the moment of use.
 
-use crate::error::{Conflict, Result};
+use crate::error::{Cause, Conflict, Result};
 use gantry_model::digest::ImageId;
 use gantry_model::team::{TEAM_LABEL, team_of};
 use std::collections::BTreeMap;
@@ -23,8 +23,12 @@ pub trait TeamPolicy: Send + Sync {
     /// is limited.
     fn file_limit(&self, team: &str) -> Option<u64>;
 
-    /// Returns how many volumes `team` may have on this node, if that is limited.
-    fn volume_limit(&self, team: &str) -> Option<u64>;
+    /// Checks that `team` may have as many volumes on this node as `wanted` returns.
+    ///
+    /// # Errors
+    ///
+    /// Fails if that is more than its limit.
+    fn check_volumes(&self, team: &str, wanted: &dyn Fn() -> u64) -> std::result::Result<(), Cause>;
 
     /// Returns whether there is a team other than the default one.
     fn has_teams(&self) -> bool;

@@ -260,18 +260,14 @@ impl Volumes {
 
     /// Checks that `team` may have one more volume on this node.
     fn check_limit(&self, team: &str) -> Result<()> {
-        let Some(most) = self.inner.context.teams.0.get().and_then(|teams| teams.volume_limit(team)) else {
-            return Ok(());
-        };
-        let count = self.inner.known.lock().values().filter(|it| team_of(&it.labels) == team).count() as u64;
-        if count < most {
-            return Ok(());
-        }
-        Err(rejected(format!(
-            "team {team} would have {} volumes on this node, but its limit is {most}. An administrator can \
-             raise it: gantry team update {team} --limit objects=NUMBER",
-            count + 1
-        )))
+        let wanted =
+            || self.inner.known.lock().values().filter(|it| team_of(&it.labels) == team).count() as u64 + 1;
+        self.inner
+            .context
+            .teams
+            .0
+            .get()
+            .map_or(Ok(()), |it| it.check_volumes(team, &wanted).map_err(rejected))
     }
 
     /// Asks the volume's plugin to create the volume if the plugin does not have it.

@@ -194,8 +194,9 @@ impl gantry_engine::TeamPolicy for ClusterTeams {
         self.0.policy().unwrap_or_default().limits(team).get(Limit::SecretBytes)
     }
 
-    fn volume_limit(&self, team: &str) -> Option<u64> {
-        self.0.policy().unwrap_or_default().limits(team).get(Limit::Objects)
+    fn check_volumes(&self, team: &str, wanted: &dyn Fn() -> u64) -> Result<(), gantry_engine::error::Cause> {
+        let policy = self.0.policy().unwrap_or_default();
+        Ok(policy.limits(team).check(Limit::Objects, "volumes on this node", wanted)?)
     }
 
     fn has_teams(&self) -> bool {
