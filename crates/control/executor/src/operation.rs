@@ -2,6 +2,7 @@
 
 mod host_path;
 mod snapshot;
+mod space;
 mod verify;
 
 use crate::container::LABEL_SERVICE_ID;
@@ -23,11 +24,11 @@ use gantry_model::task::TaskContainerStatus;
 use gantry_model::task_volume::is_data_path;
 use gantry_resources::application::LABEL_STACK;
 use host_path::HostPath;
+use space::{free_space, while_space_remains};
 use std::fs::File;
 use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 /// Runs its first argument so that a pipeline fails if any of its commands does. Debian 12's `sh` cannot, but
@@ -39,10 +40,6 @@ case $1 in *[!\|]\|[!\|]*)
   exit 2
 esac
 exec /bin/sh -c "$1""#;
-/// A download leaves this many bytes free for the running services, or a tenth of the free space if that is
-/// less.
-const RESERVED_BYTES: u64 = 1 << 30;
-const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A failed step.
 #[derive(Debug, thiserror::Error)]
@@ -689,26 +686,6 @@ async fn stage_path(
     while_space_remains(&disk, fill(scratch.path())).await?;
     let dir = scratch.path().join(name);
     gantry_task::spawn_blocking(move || path.stage(&dir, &id)).await?.map_err(path_error("restore", source))
-}
-
-/// Returns the bytes that are free on the file system of `file`.
-fn free_space(file: &File) -> u64 {
-    rustix::fs::fstatvfs(file).map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
-}
-
-/// Ends a download before it fills the file system of `disk`. Its size would not tell whether it fits,
-/// because files can be sparse and file systems can compress.
-async fn while_space_remains(disk: &File, download: impl Future<Output = Result<()>>) -> Result<()> {
-    let before = free_space(disk);
-    let is_full = async {
-        while free_space(disk) > RESERVED_BYTES.min(before / 10) {
-            tokio::time::sleep(SPACE_POLL_INTERVAL).await;
-        }
-    };
-    tokio::select! {
-        result = download => result,
-        () = is_full => Err(StepError::NoSpace(before >> 20)),
-    }
 }
 
 /// Returns the path of a volume's data in a snapshot.

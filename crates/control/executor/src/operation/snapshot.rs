@@ -4,9 +4,9 @@
 //! application's containers were paused.
 
 use super::host_path::HostPath;
+use super::space::{RESERVED_BYTES, free_space, while_space_remains};
 use super::{
-    OperationController, RESERVED_BYTES, Result, StepError, copy_pass, free_space, is_bind, is_part_of,
-    path_error, preload, stage_path, while_space_remains,
+    OperationController, Result, StepError, copy_pass, is_bind, is_part_of, path_error, preload, stage_path,
 };
 use gantry_engine::{ContainerView, Filters, MountPoint, Replacement};
 use gantry_model::task_volume::{
