@@ -128,6 +128,7 @@ fn reads(nodes: &Nodes) {
         let path = format!("gantry/resources/{kind}/sample");
         nodes.cli(1).call("PUT", &path, &json!({"Spec": spec})).expect("create a resource");
     }
+    nodes.cli(1).ok("team create sample");
     // The task ignores its stop signal, so the removal lasts until the test kills it.
     let stopping = nodes.cli(1).ok("ps -q --filter name=old.1");
     nodes.cli(1).call("POST", "gantry/applications/old/down", &json!({})).expect("start a removal");
