@@ -153,7 +153,7 @@ impl Rules {
         any(&self.others)
             || self.by_name.get(operation.name).is_some_and(any)
             || beginnings.filter_map(|beginning| self.by_beginning.get(beginning)).any(any)
-            || operation.team().and_then(|team| self.by_label.get(TEAM_LABEL)?.get(team)).is_some_and(any)
+            || self.by_label.get(TEAM_LABEL).and_then(|teams| teams.get(operation.team()?)).is_some_and(any)
             || operation
                 .labels
                 .iter()
