@@ -172,6 +172,28 @@ pub fn close_from(first: RawFd, but: BorrowedFd<'_>) -> io::Result<()> {
     close(kept + 1, libc::c_uint::MAX)
 }
 
+/// Closes the file descriptors from `first` on that lack `FD_CLOEXEC`. If the process opens all of its own
+/// with that flag, these are the ones that it has inherited. `proc` is the root of a procfs.
+///
+/// # Errors
+///
+/// Fails if `/proc/self/fd` cannot be read.
+pub fn close_inherited(first: RawFd, proc: BorrowedFd<'_>) -> io::Result<()> {
+    use rustix::fs::{Dir, Mode, OFlags, openat};
+    let dir = openat(proc, "self/fd", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+    for entry in Dir::new(dir)? {
+        let number = entry?.file_name().to_str().ok().and_then(|name| name.parse::<RawFd>().ok());
+        let Some(fd) = number.filter(|fd| *fd >= first) else { continue };
+        // SAFETY: no memory is touched, and no object of this process owns an inherited descriptor.
+        unsafe {
+            if libc::fcntl(fd, libc::F_GETFD) == 0 {
+                libc::close(fd);
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Duplicates `fd` onto file descriptor `number`, with close-on-exec cleared.
 ///
 /// # Errors

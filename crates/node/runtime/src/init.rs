@@ -121,7 +121,7 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, Pendi
     write_sysctls(plan)?;
     cgroups.join()?;
     priority::forget_affinity();
-    run_create_hooks(plan, channel)?;
+    run_create_hooks(plan, &rootfs, channel)?;
     rootfs.make_read_only(&linux.readonly_paths)?;
     rootfs.mask(&linux.masked_paths)?;
     let process = process_of(&plan.spec)?.clone();
@@ -133,6 +133,11 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, Pendi
         // The caller of `create` may wait for EOF on its pipes, so a created container must not keep them
         // open.
         identity::place_stdio([slave.as_fd(); 3])?;
+    }
+    if matches!(plan.gate, StartTrigger::Socket(_)) {
+        // The same goes for any other pipe that the caller has left open.
+        process::close_inherited(3 + plan.inherited.count(), plan.proc.as_fd())
+            .context(|| "close inherited file descriptors".to_owned())?;
     }
     Ok((master, PendingStart { program, slave }))
 }
@@ -209,13 +214,15 @@ fn write_sysctls(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-fn run_create_hooks(plan: &Plan, channel: &Channel) -> Result<()> {
+fn run_create_hooks(plan: &Plan, rootfs: &Rootfs, channel: &Channel) -> Result<()> {
     let Some(hooks) = &plan.spec.hooks else { return Ok(()) };
     if !has_create_hooks(hooks) {
         return Ok(());
     }
     channel.report(&FromInit::AwaitHooks).context(|| "request hooks".to_owned())?;
     channel.expect(ToInit::HooksDone).context(|| "wait for hooks".to_owned())?;
+    // As with runc, these hooks can name the container's files by relative paths.
+    rustix::process::fchdir(rootfs.root.as_fd()).context(|| "change to the root file system".to_owned())?;
     // Processes that share the PID namespace could read the runtime's environment from these hooks.
     hooks::run_inside("createContainer", &hooks.create_container, &state(plan, Status::Creating), &[])
 }

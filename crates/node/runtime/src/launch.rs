@@ -97,7 +97,7 @@ impl From<Error> for CreateFailure {
 
 fn create_reserved(request: Request<'_>) -> Result<CreatedContainer, CreateFailure> {
     let TargetCgroup { scope, path, hierarchies, named } =
-        TargetCgroup::new(request.id, &request.spec, request.choices.manager)?;
+        TargetCgroup::new(request.id, &request.spec, request.choices.manager, request.owner)?;
     log::debug(|| format!("creating container {} from bundle {}", request.id, request.bundle.display()));
     let mut record = begin_record(&request, path, scope)?;
     let Request { store, id, bundle, spec, owner, choices } = request;
@@ -167,12 +167,21 @@ struct TargetCgroup {
 }
 
 impl TargetCgroup {
-    /// Resolves the container's cgroup. Fails if it already contains processes.
-    fn new(id: &str, spec: &Spec, manager: CgroupManager) -> Result<TargetCgroup> {
+    /// Resolves the container's cgroup. Fails if it already contains processes, or is frozen.
+    fn new(id: &str, spec: &Spec, manager: CgroupManager, owner: Owner) -> Result<TargetCgroup> {
         let cgroup_error = |source| Error::Cgroup { id: id.to_owned(), source };
         let (path, scope) = cgroup_of(manager, id, spec)?;
         let hierarchies = Hierarchies::detect().map_err(cgroup_error)?;
         let named = Cgroup::at(&hierarchies, &path).map_err(cgroup_error)?;
+        // Init would stop as soon as it joins. The engine's own cgroup can only be frozen if a monitor was
+        // killed during a pause, and is then made anew below.
+        let parent = path.rsplit_once('/').and_then(|(parent, _)| Cgroup::at(&hierarchies, parent).ok());
+        if owner == Owner::Caller && named.is_frozen() || parent.is_some_and(|it| it.is_frozen()) {
+            return Err(Error::Config {
+                field: "linux.cgroupsPath".into(),
+                problem: format!("cgroup {path:?} or its parent is frozen. Thaw it, or choose another path"),
+            });
+        }
         if named.exists() {
             if named.is_occupied() {
                 return Err(Error::Config {

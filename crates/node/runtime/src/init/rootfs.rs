@@ -271,6 +271,13 @@ impl Rootfs {
     pub fn attach_at(&self, destination: &str, tree: DetachedMount, kind: MountPointKind) -> Result<OwnedFd> {
         let place = self.open_mount_point(destination, kind)?;
         self.check_reached(destination, &place)?;
+        if identity_of(place.as_fd()).is_some_and(|it| Some(it) == identity_of(self.root.as_fd())) {
+            // Init would enter the directory below the mount, which would then have no effect.
+            return Err(Error::Config {
+                field: "mounts".into(),
+                problem: format!("{destination} cannot be mounted because it is the container's root"),
+            });
+        }
         tree.attach(place.as_fd()).context(|| "attach".to_owned())
     }
 
@@ -429,6 +436,13 @@ fn check_proc(mount: &PlannedMount) -> Result<()> {
         return Ok(());
     }
     Err(inside_proc(&mount.destination))
+}
+
+/// Returns the mount ID and the inode number of a file.
+fn identity_of(file: std::os::fd::BorrowedFd<'_>) -> Option<(u64, u64)> {
+    use rustix::fs::{AtFlags, StatxFlags, statx};
+    let stat = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO | StatxFlags::MNT_ID).ok()?;
+    Some((stat.stx_mnt_id, stat.stx_ino))
 }
 
 fn inside_proc(destination: &str) -> Error {

@@ -70,6 +70,14 @@ fn each_point_has_its_namespaces_and_its_state() {
 }
 
 #[test]
+fn a_create_container_hook_starts_in_the_new_root() {
+    let mut sandbox = Sandbox::script("cat /dev/shm/note");
+    let create_container = vec![shell("test -e ./proc/1 && echo hello > ./dev/shm/note")];
+    sandbox.spec.hooks = Some(Hooks { create_container, ..Hooks::default() });
+    assert_eq!(sandbox.stdout(), "hello\n");
+}
+
+#[test]
 fn a_hook_gets_its_own_arguments_and_environment_only() {
     let mut sandbox = Sandbox::script("true");
     let record = sandbox.path("record");

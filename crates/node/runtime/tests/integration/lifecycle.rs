@@ -67,6 +67,30 @@ fn a_container_goes_through_create_start_kill_delete() {
 }
 
 #[test]
+fn a_created_container_keeps_no_pipe_of_its_caller() {
+    let sandbox = Sandbox::script("true");
+    sandbox.save();
+    let create = sandbox.command(&["create", &sandbox.id]);
+    let mut shell = std::process::Command::new("/bin/sh");
+    // `cat` ends when no process has the pipe any more.
+    shell.args(["-c", r#""$@" 7>&1 >/dev/null 2>&1 </dev/null | timeout 20 cat"#, "sh"]);
+    shell.arg(create.get_program()).args(create.get_args()).current_dir(sandbox.bundle());
+    assert!(shell.ended().success());
+    assert_eq!(sandbox.state()["status"], "created");
+}
+
+#[test]
+fn a_frozen_cgroup_is_refused_on_cgroup_v1() {
+    let sandbox = Sandbox::script("true");
+    let frozen = std::path::Path::new("/sys/fs/cgroup/freezer/gantry-test").join(&sandbox.id);
+    fs::create_dir_all(&frozen).unwrap();
+    fs::write(frozen.join("freezer.state"), "FROZEN").unwrap();
+    let error = text(&sandbox.run().stderr);
+    drop(fs::remove_dir(&frozen));
+    assert!(error.contains("is frozen"), "{error}");
+}
+
+#[test]
 fn a_failed_create_tells_the_whole_chain_and_leaves_nothing() {
     let mut sandbox = Sandbox::new(&["/bin/true"]);
     sandbox.spec.mounts.push(gantry_runtime::oci::Mount {

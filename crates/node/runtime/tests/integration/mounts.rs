@@ -669,3 +669,13 @@ fn a_file_is_bound_where_a_link_of_the_image_leads_to_nothing_yet() {
     assert_eq!(sandbox.stdout(), "nameserver 127.0.0.11\nnameserver 127.0.0.11\n");
     assert!(sandbox.rootfs().join("srv/nothing/later/there").is_dir());
 }
+
+#[test]
+fn a_mount_on_the_root_is_refused() {
+    for destination in ["/", "/dev/.."] {
+        let mut sandbox = Sandbox::script("true");
+        sandbox.spec.mounts.push(mount("tmpfs", "tmpfs", destination, ""));
+        let error = text(&sandbox.run().stderr);
+        assert!(error.contains("it is the container's root"), "{destination}: {error}");
+    }
+}
