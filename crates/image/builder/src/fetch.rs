@@ -36,7 +36,10 @@ impl Fetched {
     pub fn identity(&self) -> String {
         match self {
             Fetched::Nothing | Fetched::Files(_) => String::new(),
-            Fetched::File(file) => format!("{} {:?}", file.digest, file.modified),
+            Fetched::File(file) => {
+                let time = file.modified.map(|it| format!("{}.{:09}", it.seconds, it.nanoseconds));
+                format!("{} {}", file.digest, time.unwrap_or_default())
+            }
             Fetched::Commit(commit) => commit.id.clone(),
         }
     }

@@ -3,7 +3,7 @@
 mod key;
 
 use key::FileChange;
-pub(crate) use key::{DigestCache, Key, selected};
+pub(crate) use key::{DigestCache, Key};
 
 use crate::build_state::{BuildState, EarlierStages, FailedStep, Trees};
 use crate::error::{Cause, CopyError, Error, Result, TreeError, blocking};

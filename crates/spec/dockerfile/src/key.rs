@@ -3,8 +3,13 @@
 //!
 //! To form the full cache key, the builder adds the parent image and the digests of the files that the step
 //! copies or mounts.
+//!
+//! Keys are stored and exported, so every word in them is written out here. None comes from the name of a
+//! Rust type or field.
 
 use crate::git::Git;
+use crate::instruction::{Network, Security};
+use crate::mode::Mode;
 use crate::path;
 use crate::step::{Copy, Item, Mount, MountKind, Operation, Run, Selection};
 use serde_json::{Value, json};
@@ -23,9 +28,51 @@ impl Operation {
         };
         Some(key.to_string())
     }
+
+    /// Describes which files the operation selects from each source, without naming the sources.
+    pub fn selection_key(&self) -> String {
+        let key = match self {
+            Operation::Copy(copy) => {
+                let files = copy.items.iter().map(|item| match item {
+                    Item::Files { selection, unpack, .. } => json!([of_selection(selection), unpack]),
+                    _ => Value::Null,
+                });
+                json!([Vec::from_iter(files), Vec::from_iter(copy.exclude.patterns())])
+            }
+            Operation::Run(run) => {
+                Value::from_iter(run.mounts.iter().filter_map(|mount| match &mount.kind {
+                    MountKind::Bind { path, .. } | MountKind::Cache { path, .. } => {
+                        Some(json!([mount.target, path]))
+                    }
+                    _ => None,
+                }))
+            }
+            Operation::Configure | Operation::MakeDir { .. } => Value::Null,
+        };
+        key.to_string()
+    }
+}
+
+fn of_selection(selection: &Selection) -> Value {
+    match selection {
+        Selection::Path(path) => json!(["path", path]),
+        Selection::Wildcard(wildcard) => json!(["wildcard", wildcard.path]),
+        Selection::Tree { root, include, is_required } => {
+            json!(["tree", root, Vec::from_iter(include.patterns()), is_required])
+        }
+    }
 }
 
 fn of_run(run: &Run) -> Value {
+    let network = match run.network {
+        Network::Default => "default",
+        Network::None => "none",
+        Network::Host => "host",
+    };
+    let security = match run.security {
+        Security::Sandbox => "sandbox",
+        Security::Insecure => "insecure",
+    };
     json!({
         "run": run.arguments,
         "env": *run.env,
@@ -33,8 +80,8 @@ fn of_run(run: &Run) -> Value {
         "folder": run.working_dir,
         "mounts": run.mounts.iter().map(of_mount).collect::<Vec<_>>(),
         "script": run.script,
-        "network": format!("{:?}", run.network),
-        "security": format!("{:?}", run.security),
+        "network": network,
+        "security": security,
         "devices": run.devices.iter().map(|device| &device.name).collect::<Vec<_>>(),
     })
 }
@@ -78,7 +125,7 @@ fn of_copy(copy: &Copy) -> Value {
         "copy": items.collect::<Vec<_>>(),
         "target": copy.target,
         "owner": copy.owner,
-        "mode": copy.mode.as_ref().map(|mode| format!("{mode:?}")),
+        "mode": copy.mode.as_ref().map(Mode::key),
         "link": copy.link,
         "exclude": copy.exclude.patterns().collect::<Vec<_>>(),
     })

@@ -35,6 +35,22 @@ const ALL: u32 = 0o6777;
 const STICKY: u32 = 0o1000;
 
 impl Mode {
+    /// Returns the mode's part of a cache key.
+    pub(crate) fn key(&self) -> serde_json::Value {
+        let of_change = |Change { who, operator, bits, execute_if_useful, copied }: &Change| {
+            let operator = match operator {
+                Operator::Add => "+",
+                Operator::Remove => "-",
+                Operator::Set => "=",
+            };
+            serde_json::json!([who, operator, bits, execute_if_useful, copied])
+        };
+        match self {
+            Mode::Exact(bits) => (*bits).into(),
+            Mode::Changes(changes) => changes.iter().map(of_change).collect(),
+        }
+    }
+
     /// Parses a mode such as `644`, `u=rwX,go=rX` or `+x`. Returns `None` if it is invalid.
     pub fn parse(text: &str) -> Option<Mode> {
         if text.starts_with(|c: char| c.is_ascii_digit()) {

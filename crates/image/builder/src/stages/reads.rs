@@ -2,7 +2,7 @@
 
 use crate::build_state::BuildState;
 use crate::definition::Definition;
-use crate::step::{self, Key, StepBase, selected};
+use crate::step::{self, Key, StepBase};
 use gantry_dockerfile::{Operation, Source, StageId};
 use gantry_model::digest::Digest;
 
@@ -32,7 +32,9 @@ pub(super) fn read_key(
     let texts: Vec<String> = texts.collect::<Option<_>>()?;
     // Builds for different platforms share a cache, but may each have run the same stage separately.
     let platform = &work.request.options.target_platform;
-    Some(Digest::from_content(format!("{platform}\n{}\n{}", selected(operation), texts.join(" ")).as_bytes()))
+    Some(Digest::from_content(
+        format!("{platform}\n{}\n{}", operation.selection_key(), texts.join(" ")).as_bytes(),
+    ))
 }
 
 impl Definition {

@@ -6,10 +6,11 @@ use crate::build_state::{BuildState, Trees};
 use crate::error::{Result, blocking};
 use crate::fetch::Fetched;
 use crate::files::digest;
+use crate::files::times::Rewrite;
 use crate::files::tree::Origin;
 use crate::request::RunOptions;
 use crate::run;
-use gantry_dockerfile::{Item, MountKind, Operation};
+use gantry_dockerfile::Operation;
 use gantry_model::digest::Digest;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Cache key version. Increment it whenever a builder change alters the output of an existing step.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 /// Maximum number of memoized digests, which occupy a few megabytes.
 const MAX_CACHED_DIGESTS: usize = 20_000;
 
@@ -114,13 +115,17 @@ impl Key {
             Operation::Run(_) => run_options_key(&work.request.run_options),
             _ => String::new(),
         };
+        let times = match work.rewrite(operation) {
+            Rewrite::Nothing => String::new(),
+            Rewrite::MadeDirs => "directories".to_owned(),
+            Rewrite::Later(time) => time.to_string(),
+        };
         let text = format!(
-            "{VERSION}\n{}\n{}\n{around}\n{}\n{}\n{:?}",
+            "{VERSION}\n{}\n{}\n{around}\n{}\n{}\n{times}",
             below.stage.platform,
             operation.key().unwrap_or_default(),
             fetched.join("\n"),
-            files.digest,
-            work.rewrite(operation)
+            files.digest
         );
         let own = Digest::from_content(text.as_bytes());
         let layers: Vec<String> = below.layers.iter().map(|layer| layer.diff_id.to_string()).collect();
@@ -162,7 +167,7 @@ async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result
     let (builder, operation) = (builder.clone(), operation.clone());
     let read = move || {
         let known = &builder.inner.digest_cache;
-        let selected = format!("{} {:?}", selected(&operation), sources(&operation).collect::<Vec<_>>());
+        let selected = format!("{} {:?}", operation.selection_key(), sources(&operation).collect::<Vec<_>>());
         let digests = match &operation {
             Operation::Copy(copy) => {
                 known.get_or_compute(&selected, &trees, || Ok(digest::of_copy(copy, &trees)?.to_string()))
@@ -178,30 +183,10 @@ async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result
     blocking("hashing source files", read).await
 }
 
-/// Describes which files an operation selects from each source, without naming the sources.
-pub(crate) fn selected(operation: &Operation) -> String {
-    match operation {
-        Operation::Copy(copy) => {
-            let files = copy.items.iter().map(|item| match item {
-                Item::Files { selection, unpack, .. } => Some((selection, unpack)),
-                _ => None,
-            });
-            format!("{:?} {:?}", files.collect::<Vec<_>>(), copy.exclude)
-        }
-        Operation::Run(run) => {
-            let mounts = run.mounts.iter().filter_map(|mount| match &mount.kind {
-                MountKind::Bind { path, .. } | MountKind::Cache { path, .. } => Some((&mount.target, path)),
-                _ => None,
-            });
-            format!("{:?}", mounts.collect::<Vec<_>>())
-        }
-        Operation::Configure | Operation::MakeDir { .. } => String::new(),
-    }
-}
-
 /// Returns the run options' contribution to the cache key. As in BuildKit, `--add-host` addresses are
 /// excluded because they vary between machines.
 fn run_options_key(with: &RunOptions) -> String {
     let hosts: Vec<&str> = with.hosts.iter().map(|(name, _)| name.as_str()).collect();
-    format!("{hosts:?} {:?} {} {:?} {:?}", with.hostname, with.network, with.shm_size, with.resources.ulimits)
+    serde_json::json!([hosts, with.hostname, with.network.to_string(), with.shm_size, with.resources.ulimits])
+        .to_string()
 }

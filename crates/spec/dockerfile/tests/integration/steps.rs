@@ -236,6 +236,17 @@ fn a_demand_names_what_is_read() {
     assert_eq!(demand("FROM a\nCOPY ./a /b\nRUN --mount=source=c*,target=/x y"), RequiredPaths::Paths(paths));
 }
 
+/// Stored and exported caches become useless when this text changes.
+#[test]
+fn the_text_of_a_key_is_fixed() {
+    let operation = |line: &str| steps(&Build::new(&format!("FROM a\n{line}"))).pop().unwrap().operation;
+    let copy = operation("COPY --chmod=u+x --exclude=*.md a* /b/");
+    assert!(copy.key().unwrap().contains(r#""mode":[[2496,"+",73,false,null]]"#), "{:?}", copy.key());
+    assert_eq!(copy.selection_key(), r#"[[[["wildcard","/a*"],false]],["*.md"]]"#);
+    let run = operation("RUN --network=none a").key().unwrap();
+    assert!(run.contains(r#""network":"none""#) && run.contains(r#""security":"sandbox""#), "{run}");
+}
+
 #[test]
 fn keys_change_with_what_a_command_sees() {
     let key = |file: &str, proxy: &str| {
