@@ -186,16 +186,21 @@ impl Subnet {
 
     /// Returns the first subnet of length `prefix` within this one that overlaps none of `taken`.
     pub fn first_free(self, prefix: u8, taken: &[Subnet]) -> Option<Subnet> {
-        let mut next = self.network().address();
-        while prefix >= self.prefix() && self.contains(next) {
-            let candidate = Subnet::new(next, prefix);
-            let Some(other) = taken.iter().find(|other| other.overlaps(candidate)) else {
-                return Some(candidate);
-            };
-            // Skip all of `other`, because an IPv6 subnet can contain too many candidates to try each.
-            next = from_bits(to_bits(other.last().max(candidate.last())).checked_add(1)?);
+        if prefix < self.prefix() {
+            return None;
         }
-        None
+        let mut taken = Vec::from_iter(taken.iter().map(|it| it.network()));
+        taken.sort_unstable_by_key(|it| it.address());
+        let mut candidate = Subnet::new(self.network().address(), prefix);
+        // In this order, a subnet that the candidate has passed cannot overlap a later candidate.
+        for other in taken {
+            if other.overlaps(candidate) {
+                // Skip all of `other`, because an IPv6 subnet can contain too many candidates to try each.
+                let next = from_bits(to_bits(other.last().max(candidate.last())).checked_add(1)?);
+                candidate = Subnet::new(Some(next).filter(|it| self.contains(*it))?, prefix);
+            }
+        }
+        Some(candidate)
     }
 
     /// Returns whether the two subnets have any address in common.
