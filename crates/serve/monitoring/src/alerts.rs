@@ -304,7 +304,13 @@ async fn evaluate_periodically(monitor: Arc<Monitor>, stop: &CancellationToken) 
         found.extend(monitor.alerts.scraped.lock().iter().cloned());
         found.retain(|alert| current.rules.has(&alert.rule));
         let had_leader = monitor.cluster.has_leader();
-        found.extend(evaluate(&monitor, &current.rules).into_iter().chain(refused));
+        // The rules read the whole cluster, and some read files.
+        let (shared, rules) = (Arc::clone(&monitor), current.rules.clone());
+        let Ok(evaluated) = gantry_task::spawn_blocking(move || evaluate(&shared, &rules)).await else {
+            tracing::error!("the evaluation of the alert rules has panicked");
+            continue;
+        };
+        found.extend(evaluated.into_iter().chain(refused));
         // Fetch silences only when needed, so that healthy workers put no load on the leader.
         if !found.is_empty()
             && let Ok(Ok(silences)) = tokio::time::timeout(SILENCES_TIMEOUT, monitor.cluster.silences()).await

@@ -87,6 +87,8 @@ pub type Requests = BTreeMap<String, ContainerSpec>;
 pub struct Tracker {
     /// The images of the nodes that have reported.
     images: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The same by image.
+    holders: BTreeMap<String, BTreeSet<NodeId>>,
     /// The nodes that are receiving each image.
     receivers: BTreeMap<String, BTreeMap<NodeId, Receiver>>,
     /// When a receiver has last given up on a node.
@@ -134,7 +136,7 @@ impl Tracker {
     /// Takes a node's report.
     pub fn report(&mut self, node: &NodeId, report: Report, now: Timestamp) {
         if let Some(images) = report.images {
-            self.images.insert(node.clone(), images);
+            self.set_images(node, images);
         }
         let own = self.images.get(node);
         for (image, receivers) in &mut self.receivers {
@@ -166,7 +168,10 @@ impl Tracker {
     /// Forgets what has expired, and decides on new copies. Returns the nodes that have new [`Requests`].
     /// `since` is when this node became the leader.
     pub fn advance(&mut self, state: &State, since: Timestamp, now: Timestamp) -> BTreeSet<NodeId> {
-        self.images.retain(|node, _| state.node(node).is_some());
+        for node in Vec::from_iter(self.images.keys().filter(|node| state.node(node).is_none()).cloned()) {
+            self.set_images(&node, BTreeSet::new());
+            self.images.remove(&node);
+        }
         self.failed_at.retain(|_, at| now.duration_since(*at) < sources::FAILURE_MEMORY);
         self.grants.retain(|(_, _, at)| now.duration_since(*at) < GRANT_LIFETIME);
         self.receivers.retain(|_, receivers| {
@@ -199,6 +204,19 @@ impl Tracker {
 
     /// Returns the nodes that have an image, whether or not they are available.
     fn holders<'t>(&'t self, image: &'t str) -> impl Iterator<Item = &'t NodeId> {
-        self.images.iter().filter(move |(_, images)| images.contains(image)).map(|(node, _)| node)
+        self.holders.get(image).into_iter().flatten()
+    }
+
+    fn set_images(&mut self, node: &NodeId, new: BTreeSet<String>) {
+        let old = self.images.entry(node.clone()).or_default();
+        for image in old.difference(&new) {
+            if self.holders.get_mut(image).is_some_and(|nodes| nodes.remove(node) && nodes.is_empty()) {
+                self.holders.remove(image);
+            }
+        }
+        for image in new.difference(old) {
+            self.holders.entry(image.clone()).or_default().insert(node.clone());
+        }
+        *old = new;
     }
 }
