@@ -230,7 +230,7 @@ const EXAMPLES: [Example; 3] = [
     // Ten thousand nodes and a million tasks, in memory.
     ("planner", "gantry-planner", &["placements", "--", "10000", "1000000"]),
     // Real managers on both stores, and ten thousand agents on real connections.
-    ("cluster", "gantry-cluster", &["scale", "--", "10000", "200000"]),
+    ("cluster", "gantry-cluster", &["scale", "--", "10000", "1000", "200000"]),
 ];
 
 fn bench_example((name, package, example): &Example) -> Outcome {

@@ -2,8 +2,9 @@
 //! according to the service's labels.
 
 use crate::id::{NodeId, ServiceId, TaskId};
-use crate::list::Keyed;
+use crate::list::{Keyed, ListChange};
 use crate::service::{LABEL_STACK, ServiceSpec};
+use crate::shared::Shared;
 use crate::team::TEAM_LABEL;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -207,6 +208,47 @@ impl Keyed for HttpIngressService {
     fn key(&self) -> ServiceId {
         self.id.clone()
     }
+}
+
+impl Keyed for HttpIngressTask {
+    type Key = TaskId;
+
+    fn key(&self) -> TaskId {
+        self.id.clone()
+    }
+}
+
+/// The difference between two lists of services. Of a changed service, it has only the tasks that differ.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct HttpIngressChange {
+    /// The services without their tasks.
+    services: ListChange<Shared<HttpIngressService>>,
+    /// The changes to the tasks of each new or changed service, in the same order.
+    tasks: Vec<ListChange<HttpIngressTask>>,
+}
+
+impl HttpIngressChange {
+    /// Computes the difference between two lists that are sorted by ID, as are their tasks.
+    pub fn between(old: &[Shared<HttpIngressService>], new: &[Shared<HttpIngressService>]) -> Self {
+        let mut services = ListChange::between(old, new);
+        let split = |service: &mut Shared<HttpIngressService>| {
+            ListChange::between(tasks_of(old, &service.id), &std::mem::take(&mut service.tasks))
+        };
+        Self { tasks: services.put.iter_mut().map(split).collect(), services }
+    }
+
+    /// Applies the diff to the old list, producing the new one.
+    pub fn apply(mut self, list: &mut Vec<Shared<HttpIngressService>>) {
+        for (service, change) in self.services.put.iter_mut().zip(self.tasks) {
+            service.tasks = tasks_of(list, &service.id).to_vec();
+            change.apply(&mut service.tasks);
+        }
+        self.services.apply(list);
+    }
+}
+
+fn tasks_of<'l>(services: &'l [Shared<HttpIngressService>], id: &ServiceId) -> &'l [HttpIngressTask] {
+    services.binary_search_by(|it| it.id.cmp(id)).map_or(&[], |place| &services[place].tasks)
 }
 
 #[cfg(test)]

@@ -40,6 +40,18 @@ impl<T: Keyed> Keyed for Shared<T> {
     }
 }
 
+/// Puts `item` into a sorted list, or with `None` removes the element that has `key`. The list keeps its
+/// allocation if that changes nothing.
+pub fn update_sorted<T: Keyed>(list: &mut Shared<Vec<T>>, key: &T::Key, item: Option<T>) {
+    match (list.binary_search_by(|there| there.key().cmp(key)), item) {
+        (Ok(place), Some(item)) if list[place] == item => {}
+        (Ok(place), Some(item)) => list[place] = item,
+        (Ok(place), None) => drop(list.remove(place)),
+        (Err(place), Some(item)) => list.insert(place, item),
+        (Err(_), None) => {}
+    }
+}
+
 /// The difference between two lists.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(bound(serialize = "T: Serialize", deserialize = "T: Deserialize<'de>"))]

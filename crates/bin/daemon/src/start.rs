@@ -437,9 +437,9 @@ fn background_tasks(
 /// Registers the controllers that have dependencies outside the `cluster` crate.
 fn register_controllers(settings: &Settings, daemon: &Daemon) {
     let (controllers, faults) = (daemon.cluster.controllers(), Arc::clone(&daemon.faults));
-    controllers.register(DeploymentController::new);
+    controllers.register(|_| DeploymentController::default());
     let cluster = daemon.cluster.clone();
-    controllers.register(move |term| RemovalController::new(term, cluster.clone()));
+    controllers.register(move |_| RemovalController::new(cluster.clone()));
     let (api, checkouts) = (daemon.dashboard.api.clone(), settings.data_root.join("checkouts"));
     controllers.register(move |_| GitController::new(api.clone(), checkouts.clone()));
     let (cluster, puller) = (daemon.cluster.clone(), Arc::clone(&daemon.puller));
@@ -451,7 +451,7 @@ fn register_controllers(settings: &Settings, daemon: &Daemon) {
     controllers.register(move |_| NodePoolController::new(cluster.clone(), dir.clone()));
     let (cluster, delay) = (daemon.cluster.clone(), settings.fleet.manager_replacement_delay);
     controllers.register(move |_| NodeRolloutController::new(cluster.clone()));
-    controllers.register(|_| RebalanceController);
+    controllers.register(|_| RebalanceController::default());
     controllers.register(move |_| ManagerReplacementController(delay));
     if settings.otlp_endpoint.is_some() {
         controllers.register(|_| UpdateSpans::default());

@@ -4,10 +4,12 @@
 //! canceling any pending work. In between, it repeats these steps:
 //!
 //! 1. [`Controller::observe`] collects input from outside the store.
-//! 2. [`Controller::plan`] computes a step from that input, the state and the time, without I/O.
+//! 2. [`Controller::plan`] computes a step from that input, the state and the time, without I/O. It runs on a
+//!    blocking thread, so it may read the whole state.
 //! 3. The driver writes the planned changes. If the store rejects them, the effects are dropped.
 //! 4. [`Controller::apply`] performs the planned effects.
-//! 5. If nothing was written, the driver waits for [`Controller::changed`] or the planned wakeup time.
+//! 5. If nothing was written, the driver waits for a change to what the controller
+//!    [watches](Controller::watches), for [`Controller::notified`], or for the planned wakeup time.
 //!
 //! Controllers are level-triggered: a wakeup carries no data. Anything the next leader needs must be kept in
 //! the store.
@@ -17,8 +19,9 @@ mod tasks;
 mod term;
 
 pub use driver::{ControllerFailure, Controllers};
+pub use gantry_planner::Watched;
 pub use tasks::Tasks;
-pub use term::{StoreWatch, Term};
+pub use term::Term;
 
 use crate::error::Result;
 use gantry_planner::{Change, Plan, State};
@@ -29,9 +32,6 @@ use std::time::Duration;
 pub trait Controller: Send + 'static {
     /// Controller name shown in logs and alerts.
     const NAME: &'static str;
-    /// Whether [`Controller::plan`] can take milliseconds of CPU time. If so, planning runs on a blocking
-    /// thread and is throttled in a busy cluster.
-    const IS_CPU_BOUND: bool = false;
     /// Whether to block client writes while a plan is computed and committed. Required for invariants that
     /// span several objects, such as quotas.
     const IS_EXCLUSIVE: bool = false;
@@ -60,9 +60,17 @@ pub trait Controller: Send + 'static {
         async { Ok(()) }
     }
 
-    /// Waits until there may be work to do. Must be cancel safe.
-    fn changed(&mut self, store: &mut StoreWatch) -> impl Future<Output = ()> + Send {
-        store.changed()
+    /// Returns the parts of the store whose changes call for another step. The driver asks after each step.
+    fn watches(&self) -> &'static [Watched];
+
+    /// Returns for how long after a step changes to the store do not wake the controller.
+    fn debounce(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Waits for an event outside the store that calls for another step. Must be cancel safe.
+    fn notified(&mut self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
     }
 }
 

@@ -24,7 +24,7 @@ pub use tracker_client::TrackerClient;
 use crate::error::{Error, Result};
 use crate::rpc::stream::StreamHandler;
 use gantry_model::cluster_volume::{CsiArguments, CsiOperation, CsiOutcome};
-use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService, application};
+use gantry_model::http_ingress::{HttpIngressService, application};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::image_transfer::Transfer;
 use gantry_model::ingress_config::IngressConfig;
@@ -265,23 +265,21 @@ pub struct HttpIngressUpdate {
 impl HttpIngressUpdate {
     /// Extracts the HTTP ingress configuration from an assignment.
     pub(crate) fn from_assignment(assignment: &Assignment) -> Self {
-        if assignment.http_ingress.is_empty() {
+        let shared = &assignment.shared;
+        if shared.http_ingress.is_empty() {
             return Self::default();
         }
-        let certificates =
-            assignment.secrets.iter().filter(|s| s.spec.labels.contains_key(CERTIFICATE_LABEL));
-        let challenges = assignment.configs.iter().filter(|c| c.spec.labels.contains_key(CHALLENGE_LABEL));
         let tasks = assignment.tasks.iter().filter(|task| task.desired_state <= TaskState::Running);
         let host_ports = tasks.flat_map(|task| {
             let tcp = task.host_ports.iter().filter(|port| port.protocol == Transport::Tcp);
             tcp.map(|port| (port.published_port, application(&task.service_labels).to_owned()))
         });
         Self {
-            services: assignment.http_ingress.clone(),
-            config: assignment.ingress_config.clone().unwrap_or_default(),
+            services: shared.http_ingress.to_vec(),
+            config: shared.ingress_config.clone().unwrap_or_default(),
             host_ports: host_ports.collect(),
-            certificates: certificates.cloned().collect(),
-            challenges: challenges.cloned().collect(),
+            certificates: shared.certificates.to_vec(),
+            challenges: shared.challenges.to_vec(),
         }
     }
 }

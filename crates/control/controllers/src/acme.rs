@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use dns::{DnsError, DnsSolver};
-use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use gantry_cluster::controller::{Controller, Step, Tasks, Term, Watched};
 use gantry_cluster::{Cluster, ErrorKind};
 use gantry_executor::certificates::{TlsHosts, certificates};
 use gantry_http_client::Config;
@@ -228,7 +228,11 @@ impl Controller for AcmeController {
         Ok(())
     }
 
-    async fn changed(&mut self, _: &mut StoreWatch) {
+    fn watches(&self) -> &'static [Watched] {
+        &[]
+    }
+
+    async fn notified(&mut self) {
         self.orders.wait().await;
     }
 }
@@ -313,7 +317,7 @@ impl CertificateOrder<'_> {
     async fn account(&self) -> Result<Account, AcmeError> {
         let http = || Box::new(AcmeTransport(Arc::clone(&self.acme.http)));
         let state = self.cluster().state().await.map_err(store("failed to read the ACME account"))?;
-        let known = state.secrets().iter().find(|secret| secret.spec.name == ACCOUNT_SECRET);
+        let known = state.secret_named(ACCOUNT_SECRET);
         let address = &self.acme.server;
         if let Some(secret) = known {
             let of_server = secret.spec.labels.get(ACME_LABEL) == Some(address);

@@ -4,7 +4,7 @@
 
 mod observer;
 
-use gantry_cluster::controller::{Controller, Step, StoreWatch, Term};
+use gantry_cluster::controller::{Controller, Step, Term, Watched};
 use gantry_executor::faults::FaultAgent;
 use gantry_executor::faults::injections::append_record;
 use gantry_executor::faults::mark_stopped;
@@ -158,12 +158,8 @@ impl Controller for FaultController {
         Ok(())
     }
 
-    async fn changed(&mut self, store: &mut StoreWatch) {
-        let has_changed =
-            |state: Arc<State>| !state.resources().changes(&self.seen, FaultPolicy::KIND).is_empty();
-        while !self.agent.cluster.known_state().is_some_and(has_changed) {
-            store.changed().await;
-        }
+    fn watches(&self) -> &'static [Watched] {
+        &[Watched::Resource(FaultPolicy::KIND)]
     }
 }
 

@@ -1,13 +1,16 @@
 //! Controllers for upgrades, reboots, rebalancing and the replacement of lost managers. The decisions are in
 //! the planner.
 
-use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use gantry_cluster::controller::{Controller, Step, Tasks, Term, Watched};
 use gantry_cluster::{Cluster, Result};
 use gantry_http_client::call_over;
 use gantry_model::error::chain;
 use gantry_planner::node_rollout::{self, Request};
 use gantry_planner::{Ids, State, manager_replacement, rebalance};
+use gantry_resources::Resource as _;
 use gantry_resources::node_rollout::ActionState;
+use gantry_resources::node_rollout::{NodeRollout, OperationState};
+use gantry_resources::rebalance::Rebalance;
 use http::Method;
 use jiff::Timestamp;
 use std::convert::Infallible;
@@ -23,12 +26,14 @@ pub struct NodeRolloutController {
     requests: Tasks<Request, ActionState>,
     /// The latest answer of a node.
     report: Option<(Request, ActionState)>,
+    /// Whether the last planning pass found a running rollout.
+    is_active: bool,
 }
 
 impl NodeRolloutController {
     /// Creates the controller for one leadership term.
     pub fn new(cluster: Cluster) -> Self {
-        Self { cluster, requests: Tasks::default(), report: None }
+        Self { cluster, requests: Tasks::default(), report: None, is_active: false }
     }
 }
 
@@ -43,6 +48,8 @@ impl Controller for NodeRolloutController {
     }
 
     fn plan(&mut self, state: &State, (): (), now: Timestamp) -> Step<Request> {
+        self.is_active =
+            state.resources().all::<NodeRollout>().any(|it| it.status.state == OperationState::Running);
         let request = node_rollout::request(state);
         let report = self.report.as_ref().filter(|(answered, _)| Some(answered) == request.as_ref());
         let mut step = Step::from(node_rollout::plan(state, report.map(|(_, report)| report), now));
@@ -73,11 +80,12 @@ impl Controller for NodeRolloutController {
         Ok(())
     }
 
-    async fn changed(&mut self, store: &mut StoreWatch) {
-        tokio::select! {
-            () = store.changed() => {}
-            () = self.requests.wait() => {}
-        }
+    fn watches(&self) -> &'static [Watched] {
+        if self.is_active { &[Watched::Everything] } else { &[Watched::Resource(NodeRollout::KIND)] }
+    }
+
+    async fn notified(&mut self) {
+        self.requests.wait().await;
     }
 }
 
@@ -99,11 +107,14 @@ async fn send(
 }
 
 /// The controller for `gantry service rebalance`.
-pub struct RebalanceController;
+#[derive(Default)]
+pub struct RebalanceController {
+    /// Whether the last planning pass found a running rebalance.
+    is_active: bool,
+}
 
 impl Controller for RebalanceController {
     const NAME: &'static str = "rebalance";
-    const IS_CPU_BOUND: bool = true;
     type Observation = Ids;
     type Effect = Infallible;
 
@@ -112,7 +123,13 @@ impl Controller for RebalanceController {
     }
 
     fn plan(&mut self, state: &State, mut ids: Ids, now: Timestamp) -> Step<Infallible> {
+        self.is_active =
+            state.resources().all::<Rebalance>().any(|it| it.status.state == OperationState::Running);
         rebalance::plan(state, now, &mut ids).into()
+    }
+
+    fn watches(&self) -> &'static [Watched] {
+        if self.is_active { &[Watched::Everything] } else { &[Watched::Resource(Rebalance::KIND)] }
     }
 }
 
@@ -141,9 +158,12 @@ impl Controller for ManagerReplacementController {
         Ok(())
     }
 
+    fn watches(&self) -> &'static [Watched] {
+        &[Watched::Nodes, Watched::Resource(NodeRollout::KIND)]
+    }
+
     /// A plan reads all nodes, so it does not run for every write.
-    async fn changed(&mut self, store: &mut StoreWatch) {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        store.changed().await;
+    fn debounce(&self) -> Duration {
+        POLL_INTERVAL
     }
 }

@@ -6,13 +6,13 @@
 mod provider;
 
 use futures_util::future::join_all;
-use gantry_cluster::controller::StoreWatch;
-use gantry_cluster::controller::{Controller, Step, Tasks, Term};
+use gantry_cluster::controller::{Controller, Step, Tasks, Term, Watched};
 use gantry_cluster::{Cluster, Result};
 use gantry_model::error::chain;
 use gantry_planner::node_pool::{self, Report};
 use gantry_planner::resource::Typed;
 use gantry_planner::{Ids, State};
+use gantry_resources::Resource as _;
 use gantry_resources::node_pool::{MachinePhase, NodePool};
 use jiff::Timestamp;
 use provider::Provider;
@@ -59,7 +59,6 @@ impl NodePoolController {
 
 impl Controller for NodePoolController {
     const NAME: &'static str = "node-pools";
-    const IS_CPU_BOUND: bool = true;
     /// The hostnames of the nodes with an image that lacks a copy, and IDs for the simulation.
     type Observation = (BTreeSet<String>, Ids);
     /// The name of a machine to create.
@@ -80,7 +79,11 @@ impl Controller for NodePoolController {
 
     fn plan(&mut self, state: &State, (needed, mut ids): Self::Observation, now: Timestamp) -> Step<String> {
         self.has_pools = state.resources().all::<NodePool>().next().is_some();
-        let mut step = Step { changes: Vec::new(), effects: Vec::new(), wake_at: None };
+        let mut step = Step {
+            changes: Vec::new(),
+            effects: Vec::new(),
+            wake_at: now.checked_add(PLAN_INTERVAL).ok().filter(|_| self.has_pools),
+        };
         // A report says nothing about a pool that has changed since.
         let used = self.last_round.as_ref().map(|(_, specs)| specs);
         self.reports.retain(|name, _| {
@@ -110,14 +113,12 @@ impl Controller for NodePoolController {
         Ok(())
     }
 
-    async fn changed(&mut self, store: &mut StoreWatch) {
-        let next = async {
-            if self.has_pools { tokio::time::sleep(PLAN_INTERVAL).await } else { store.changed().await }
-        };
-        tokio::select! {
-            () = next => {}
-            () = self.round.wait() => {}
-        }
+    fn watches(&self) -> &'static [Watched] {
+        if self.has_pools { &[] } else { &[Watched::Resource(NodePool::KIND)] }
+    }
+
+    async fn notified(&mut self) {
+        self.round.wait().await;
     }
 }
 

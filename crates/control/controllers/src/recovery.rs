@@ -1,6 +1,6 @@
 //! Carries out the recovery of a lost cluster. The decisions are in [`gantry_planner::recovery`].
 
-use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use gantry_cluster::controller::{Controller, Step, Tasks, Term, Watched};
 use gantry_cluster::{Cluster, Result};
 use gantry_executor::image_backup::ImageBackups;
 use gantry_executor::pull::Puller;
@@ -38,7 +38,6 @@ impl RecoveryController {
 
 impl Controller for RecoveryController {
     const NAME: &'static str = "recovery";
-    const IS_CPU_BOUND: bool = true;
     type Observation = Ids;
     type Effect = Load;
 
@@ -66,15 +65,13 @@ impl Controller for RecoveryController {
         Ok(())
     }
 
-    async fn changed(&mut self, store: &mut StoreWatch) {
-        if !self.is_recovering {
-            // A recovery begins with its cluster, and so before the first term.
-            return std::future::pending().await;
-        }
-        tokio::select! {
-            () = store.changed() => {}
-            () = self.tasks.wait() => {}
-        }
+    fn watches(&self) -> &'static [Watched] {
+        // A recovery begins with its cluster, and so before the first term.
+        if self.is_recovering { &[Watched::Everything] } else { &[] }
+    }
+
+    async fn notified(&mut self) {
+        self.tasks.wait().await;
     }
 }
 

@@ -1,12 +1,11 @@
 //! Controller for the removal of applications. The decision logic is in [`Remover`].
 
-use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use gantry_cluster::controller::{Controller, Step, Tasks, Term, Watched};
 use gantry_cluster::{Cluster, Result};
 use gantry_executor::faults::nodes::NodeRequest;
 use gantry_model::id::{NodeId, ResourceId};
 use gantry_planner::State;
 use gantry_planner::application::removal::{Cleanup, Remover};
-use gantry_planner::resource::Resources;
 use gantry_resources::Resource;
 use gantry_resources::removal::{NodeCleanupResult, Removal};
 use http::Method;
@@ -19,20 +18,18 @@ const REQUEST: NodeRequest<'static> =
 
 /// The removal controller.
 pub struct RemovalController {
-    term: Term,
     cluster: Cluster,
     remover: Remover,
     /// The requests to nodes. Each yields the node's answer, or error messages.
     requests: Tasks<(ResourceId, NodeId), (Option<NodeCleanupResult>, Vec<String>)>,
-    /// Snapshot of the resources from the last planning pass.
-    seen: Resources,
+    /// Whether the last planning pass found an unfinished removal.
+    is_busy: bool,
 }
 
 impl RemovalController {
     /// Creates the controller for one leadership term.
-    pub fn new(term: &Term, cluster: Cluster) -> Self {
-        let (remover, requests, seen) = Default::default();
-        Self { term: term.clone(), cluster, remover, requests, seen }
+    pub fn new(cluster: Cluster) -> Self {
+        Self { cluster, remover: Remover::default(), requests: Tasks::default(), is_busy: false }
     }
 }
 
@@ -54,7 +51,7 @@ impl Controller for RemovalController {
     }
 
     fn plan(&mut self, state: &State, (): (), now: Timestamp) -> Step<Cleanup> {
-        self.seen = state.resources().clone();
+        self.is_busy = state.resources().all::<Removal>().any(|it| it.status.finished_at.is_none());
         let (plan, effects) = self.remover.plan(state, now);
         Step { effects, ..plan.into() }
     }
@@ -72,18 +69,12 @@ impl Controller for RemovalController {
         Ok(())
     }
 
-    /// Planning blocks other writes, so other changes count only while a removal is unfinished.
-    async fn changed(&mut self, store: &mut StoreWatch) {
-        let is_busy = self.seen.all::<Removal>().any(|it| it.status.finished_at.is_none());
-        let has_work = async {
-            store.changed().await;
-            while !is_busy && self.term.state().resources().changes(&self.seen, Removal::KIND).is_empty() {
-                store.changed().await;
-            }
-        };
-        tokio::select! {
-            () = has_work => {}
-            () = self.requests.wait() => {}
-        }
+    fn watches(&self) -> &'static [Watched] {
+        // Planning blocks other writes, so other changes count only while a removal is unfinished.
+        if self.is_busy { &[Watched::Everything] } else { &[Watched::Resource(Removal::KIND)] }
+    }
+
+    async fn notified(&mut self) {
+        self.requests.wait().await;
     }
 }

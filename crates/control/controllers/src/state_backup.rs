@@ -1,7 +1,7 @@
 //! Backs up the cluster state and the images without a registry, on a schedule and after the backups of
 //! services (docs/guides/backup-restore.md).
 
-use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use gantry_cluster::controller::{Controller, Step, Tasks, Term, Watched};
 use gantry_cluster::{Cluster, Result};
 use gantry_executor::image_backup::{ImageBackupError, ImageBackups};
 use gantry_executor::pull::Puller;
@@ -11,7 +11,10 @@ use gantry_model::error::chain;
 use gantry_planner::State;
 use gantry_planner::backup::{latest_backups_hash, local_images};
 use gantry_planner::plan_spec::{CHECK_PARTS, DEFAULT_TIMEOUT, next_state_backup};
+use gantry_resources::Resource as _;
 use gantry_resources::backup_config::{BackupConfig, NAME};
+use gantry_resources::backup_history::BackupHistory;
+use gantry_resources::recovery::DisasterRecovery;
 use jiff::Timestamp;
 use std::sync::Arc;
 
@@ -93,11 +96,16 @@ impl Controller for StateBackupController {
         Ok(())
     }
 
-    async fn changed(&mut self, store: &mut StoreWatch) {
-        tokio::select! {
-            () = store.changed() => {}
-            () = self.tasks.wait() => {}
-        }
+    fn watches(&self) -> &'static [Watched] {
+        &[
+            Watched::Resource(BackupConfig::KIND),
+            Watched::Resource(BackupHistory::KIND),
+            Watched::Resource(DisasterRecovery::KIND),
+        ]
+    }
+
+    async fn notified(&mut self) {
+        self.tasks.wait().await;
     }
 }
 

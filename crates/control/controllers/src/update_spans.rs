@@ -1,6 +1,6 @@
 //! Tracing spans for service updates, exported by the leader when an update finishes.
 
-use gantry_cluster::controller::{Controller, Step, StoreWatch, Term};
+use gantry_cluster::controller::{Controller, Step, Term, Watched};
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Service, UpdateState, UpdateStatus};
 use gantry_model::time::Time;
@@ -71,8 +71,8 @@ impl Controller for UpdateSpans {
         Ok(())
     }
 
-    async fn changed(&mut self, _: &mut StoreWatch) {
-        std::future::pending().await
+    fn watches(&self) -> &'static [Watched] {
+        &[]
     }
 }
 

@@ -86,7 +86,7 @@ use stateful::plan_status;
 use tenancy::{amounts, quota};
 
 pub use allocator::{ROUTING_MESH, overlaps as subnet_overlaps};
-pub use assignment::{AffectedNodes, Assigner, Assignment, Revision, assignment};
+pub use assignment::{Affected, Assigner, Assignment, assignment};
 pub use change::{Change, ChangeError, Precondition, RejectedBatch};
 pub use draft::Plan;
 pub use gantry_resources::constraint;
@@ -95,4 +95,5 @@ pub use object::{ClusterNetwork, ClusterRecord, ClusterSecrets, Object, ObjectRe
 pub use orchestrator::{is_container_replaced, plans, promote};
 pub use plan::{Planner, plan};
 pub use state::State;
+pub use store::watch::Watched;
 pub use table::{Changed, Keyed};

@@ -8,3 +8,4 @@ pub mod object;
 pub mod resource;
 pub mod settings;
 pub mod state;
+pub mod watch;

@@ -19,11 +19,13 @@ pub use admission::admit;
 pub use webhook::receive as receive_webhook;
 
 use gantry_cluster::Result;
-use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use gantry_cluster::controller::{Controller, Step, Tasks, Term, Watched};
 use gantry_model::id::ResourceId;
 use gantry_planner::resource::Typed;
 use gantry_planner::{Change, State};
+use gantry_resources::Resource as _;
 use gantry_resources::git_repository::GitRepository;
+use gantry_resources::recovery::DisasterRecovery;
 use gantry_worker::LocalApi;
 use jiff::Timestamp;
 use std::collections::HashMap;
@@ -165,10 +167,11 @@ impl Controller for GitController {
         Ok(())
     }
 
-    async fn changed(&mut self, store: &mut StoreWatch) {
-        tokio::select! {
-            () = store.changed() => {}
-            () = self.tasks.wait() => {}
-        }
+    fn watches(&self) -> &'static [Watched] {
+        &[Watched::Resource(GitRepository::KIND), Watched::Resource(DisasterRecovery::KIND)]
+    }
+
+    async fn notified(&mut self) {
+        self.tasks.wait().await;
     }
 }

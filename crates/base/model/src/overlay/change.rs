@@ -90,15 +90,7 @@ impl OverlayChange {
                         change.services.apply(&mut network.services);
                     }
                 }
-                match (mesh, &mut state.ingress) {
-                    (MeshChange::Whole(new), ingress) => *ingress = new,
-                    (MeshChange::Ports(ports), Some(ingress)) => ports.apply(&mut ingress.ports),
-                    (MeshChange::NodesAndPorts(nodes, ports), Some(ingress)) => {
-                        nodes.apply(&mut ingress.nodes);
-                        ports.apply(&mut ingress.ports);
-                    }
-                    (MeshChange::Ports(_) | MeshChange::NodesAndPorts(..), None) => {}
-                }
+                mesh.apply(&mut state.ingress);
             }
             (Self::Parts { .. }, None) => {}
         }
@@ -106,7 +98,21 @@ impl OverlayChange {
 }
 
 impl MeshChange {
-    fn between(old: Option<&Shared<IngressState>>, new: Option<&Shared<IngressState>>) -> Self {
+    /// Applies the diff to the old mesh, producing the new one.
+    pub fn apply(self, mesh: &mut Option<Shared<IngressState>>) {
+        match (self, mesh) {
+            (Self::Whole(new), mesh) => *mesh = new,
+            (Self::Ports(ports), Some(mesh)) => ports.apply(&mut mesh.ports),
+            (Self::NodesAndPorts(nodes, ports), Some(mesh)) => {
+                nodes.apply(&mut mesh.nodes);
+                ports.apply(&mut mesh.ports);
+            }
+            (Self::Ports(_) | Self::NodesAndPorts(..), None) => {}
+        }
+    }
+
+    /// Computes the difference between two meshes.
+    pub fn between(old: Option<&Shared<IngressState>>, new: Option<&Shared<IngressState>>) -> Self {
         if old == new {
             return Self::Ports(ListChange::default());
         }

@@ -1,16 +1,18 @@
 //! Simulated agents. Each joins with its own key, holds a session over TLS, sends heartbeats and reports that
-//! its tasks have reached their desired state.
+//! its tasks have reached their desired state. It reads only its own tasks from the leader's updates.
 
 use crate::Outcome;
+use crate::applications::DOOMED_LABEL;
 use gantry_cluster::identity::files::NodeIdentity;
 use gantry_cluster::identity::{ca, tls};
 use gantry_model::id::TaskId;
 use gantry_model::node::{NodeDescription, NodePlatform, NodeResources};
 use gantry_model::task::{TaskState, TaskStatus};
+use gantry_model::task_volume::{Inventory, LocalVolume, inventory_key};
 use hyper_util::rt::TokioIo;
 use proto::dispatcher_client::DispatcherClient;
 use proto::identity_client::IdentityClient;
-use proto::{HeartbeatRequest, IssueRequest, RootRequest, SessionMessage, SessionRequest, StatusRequest};
+use proto::{HeartbeatRequest, IssueRequest, Payload, RootRequest, SessionRequest, StatusRequest};
 use rustls::ClientConfig;
 use serde::Deserialize;
 use std::net::Ipv4Addr;
@@ -29,8 +31,9 @@ mod proto {
 /// Maximum number of agents joining concurrently.
 const JOIN_CONCURRENCY: usize = 64;
 
-/// Runs agents until the process is killed.
+/// Runs agents until the process is killed. The process with the first agent is the one that fails.
 pub async fn run(leader: &str, token: &str, numbers: std::ops::Range<u32>) -> Outcome {
+    let is_doomed = numbers.start == 0;
     let mut client = IdentityClient::new(connect(leader, tls::unverified_config()?).await?);
     let root = client.get_root(RootRequest {}).await?.into_inner().root_pem;
     let (door, mut agents) = (Arc::new(Semaphore::new(JOIN_CONCURRENCY)), tokio::task::JoinSet::new());
@@ -39,9 +42,10 @@ pub async fn run(leader: &str, token: &str, numbers: std::ops::Range<u32>) -> Ou
         let (root, token) = (root.clone(), token.to_owned());
         agents.spawn(async move {
             let config = join(&leader, root, token).await?;
-            let mut turn = Some(turn);
+            let (mut turn, request) = (Some(turn), describe(number, is_doomed)?);
+            let mut inventory = Inventory::new();
             loop {
-                let ended = session(&leader, &config, number, &mut turn).await;
+                let ended = session(&leader, &config, request.clone(), &mut inventory, &mut turn).await;
                 if let Some(error) = ended.err().filter(|_| number % 500 == 0) {
                     eprintln!("agent {number} is reconnecting: {error}");
                 }
@@ -71,7 +75,7 @@ async fn join(leader: &str, root: String, token: String) -> Outcome<Arc<ClientCo
     Ok(Arc::clone(&tls::Credentials::new(identity)?.current().client))
 }
 
-async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn: &mut Option<T>) -> Outcome {
+fn describe(number: u32, is_doomed: bool) -> Outcome<SessionRequest> {
     let mut description = NodeDescription {
         hostname: format!("agent{number}"),
         platform: NodePlatform { architecture: "x86_64".into(), os: "linux".into() },
@@ -83,29 +87,48 @@ async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn:
         ..NodeDescription::default()
     };
     description.engine.feature_version = gantry_model::swarm::FEATURE_VERSION;
+    description.engine.labels.insert(DOOMED_LABEL.into(), is_doomed.to_string());
     let description = serde_json::to_vec(&description)?;
     let addr = Ipv4Addr::from(0xC612_0001 + number).to_string();
-    let request = SessionRequest { description, data_path_addr: addr.clone(), addr };
+    Ok(SessionRequest { description, data_path_addr: addr.clone(), addr })
+}
+
+async fn session<T>(
+    leader: &str,
+    config: &Arc<ClientConfig>,
+    request: SessionRequest,
+    inventory: &mut Inventory,
+    turn: &mut Option<T>,
+) -> Outcome {
     let mut client = DispatcherClient::new(connect(leader, Arc::clone(config)).await?);
     let mut messages = client.session(request).await?.into_inner();
-    let first = messages.message().await?.ok_or("no first message")?;
+    let mut next_update = async || -> Outcome<_> {
+        let mut changes = Vec::new();
+        loop {
+            let message = messages.message().await?.ok_or("the leader closed the session")?;
+            changes.extend_from_slice(&message.changes);
+            if message.sequence > 0 && !message.is_continued {
+                let parsed = (!changes.is_empty()).then(|| serde_json::from_slice::<Changes>(&changes));
+                return Ok((message, parsed.transpose()?.map(|it| it.tasks.put).unwrap_or_default()));
+            }
+        }
+    };
+    let first = next_update().await?;
     *turn = None;
-    let (id, period) = (first.session_id.clone(), Duration::from_millis(first.heartbeat_millis));
+    let (id, period) = (first.0.session_id.clone(), Duration::from_millis(first.0.heartbeat_millis));
     let ((applied, index), (reports, waiting)) = (watch::channel(0), mpsc::unbounded_channel());
     let listen = async {
-        let mut message = first;
+        let (mut message, mut tasks) = first;
         loop {
-            if let Some(statuses) = statuses(&message)? {
-                statuses.into_iter().try_for_each(|status| reports.send(status))?;
-                applied.send_replace(message.index);
-            }
-            message = messages.message().await?.ok_or("the leader closed the session")?;
+            tasks.into_iter().try_for_each(|task| reports.send(task))?;
+            applied.send_replace(message.index);
+            (message, tasks) = next_update().await?;
         }
     };
     tokio::select! {
         ended = listen => ended,
         ended = beat(client.clone(), &id, period, index) => ended,
-        ended = report(client, &id, waiting) => ended,
+        ended = report(client, &id, inventory, waiting) => ended,
     }
 }
 
@@ -132,30 +155,48 @@ async fn beat(
     }
 }
 
+/// Reports each task in its desired state. Like a real agent, it first reports the volumes that are new.
 async fn report(
     mut client: DispatcherClient<Channel>,
     id: &str,
-    mut waiting: mpsc::UnboundedReceiver<(TaskId, TaskStatus)>,
+    inventory: &mut Inventory,
+    mut waiting: mpsc::UnboundedReceiver<AssignedTask>,
 ) -> Outcome {
-    let mut group = Vec::new();
-    while waiting.recv_many(&mut group, usize::MAX).await > 0 {
-        let updates = serde_json::to_vec(&std::mem::take(&mut group))?;
-        client.update_status(StatusRequest { session_id: id.into(), updates }).await?;
+    let (mut tasks, mut reported) = (Vec::new(), 0);
+    while waiting.recv_many(&mut tasks, usize::MAX).await > 0 {
+        let mounts = tasks.iter().flat_map(|task| &task.spec.container_spec.mounts);
+        inventory.extend(mounts.map(|it| (inventory_key(&it.source), LocalVolume::Data(String::new()))));
+        if std::mem::replace(&mut reported, inventory.len()) != inventory.len() {
+            let data = serde_json::to_vec(&serde_json::json!([inventory, {}, {}]))?;
+            client.report_volumes(Payload { data }).await?;
+        }
+        let statuses = Vec::from_iter(tasks.drain(..).filter_map(next_status));
+        if !statuses.is_empty() {
+            let updates = serde_json::to_vec(&statuses)?;
+            client.update_status(StatusRequest { session_id: id.into(), updates }).await?;
+        }
     }
     Ok(())
 }
 
-/// The tasks in an assignment message. A full assignment lists all tasks. A delta lists only the tasks that
-/// were added or changed.
-#[derive(Deserialize)]
-struct Tasks {
-    #[serde(default, rename = "Tasks", alias = "put")]
-    list: Vec<AssignedTask>,
+fn next_status(task: AssignedTask) -> Option<(TaskId, TaskStatus)> {
+    let state = task.desired_state.min(TaskState::Shutdown);
+    let timestamp = Some(jiff::Timestamp::now().into());
+    let status = TaskStatus { state, timestamp, message: state.to_string(), ..TaskStatus::default() };
+    (task.status.state < state).then_some((task.id, status))
 }
 
+/// What the agents read of a change to their assignment.
 #[derive(Deserialize)]
 struct Changes {
     tasks: Tasks,
+}
+
+#[derive(Deserialize)]
+struct Tasks {
+    /// The tasks that were added or changed.
+    #[serde(default)]
+    put: Vec<AssignedTask>,
 }
 
 #[derive(Deserialize)]
@@ -165,20 +206,18 @@ struct AssignedTask {
     id: TaskId,
     desired_state: TaskState,
     status: TaskStatus,
+    spec: Template,
 }
 
-/// Returns the task statuses to report in response to `message`, or `None` if it carries no assignment.
-fn statuses(message: &SessionMessage) -> Outcome<Option<Vec<(TaskId, TaskStatus)>>> {
-    let tasks: Tasks = match (message.assignment.as_slice(), message.changes.as_slice()) {
-        ([], []) => return Ok(None),
-        ([], changes) => serde_json::from_slice::<Changes>(changes)?.tasks,
-        (whole, _) => serde_json::from_slice(whole)?,
-    };
-    let status = |task: AssignedTask| {
-        let state = task.desired_state.min(TaskState::Shutdown);
-        let timestamp = Some(jiff::Timestamp::now().into());
-        let status = TaskStatus { state, timestamp, message: state.to_string(), ..TaskStatus::default() };
-        (task.status.state < state).then_some((task.id, status))
-    };
-    Ok(Some(tasks.list.into_iter().filter_map(status).collect()))
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Template {
+    container_spec: Container,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Container {
+    #[serde(default)]
+    mounts: Vec<gantry_model::container::Mount>,
 }

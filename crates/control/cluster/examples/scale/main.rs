@@ -1,10 +1,11 @@
 //! Scale benchmark (`cargo xtask bench cluster`): three real managers serve simulated agents over real
 //! connections, once per store backend.
 //!
-//! Usage: `scale AGENTS TASKS [embedded|etcd]`. For each backend, one process acts as the leader and measures
-//! its own resource usage. The other managers and the agents are its child processes.
+//! Usage: `scale AGENTS APPLICATIONS TASKS [embedded|etcd]`. For each backend, one process acts as the leader
+//! and measures its own resource usage. The other managers and the agents are its child processes.
 
 mod agents;
+mod applications;
 #[path = "../../tests/integration/lab/mod.rs"]
 mod lab;
 /// Provides the codec at the path that the generated clients expect.
@@ -16,10 +17,10 @@ mod rpc {
 use gantry_cluster::{Cluster, InitRequest, JoinRequest, RegistryAuthFrom, Rollback, StoreSpec, Timing};
 use gantry_model::node::{Availability, NodeState};
 use gantry_model::secret::DataSpec;
-use gantry_model::service::{ServiceSpec, UpdateConfig};
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::TaskState;
 use gantry_planner::State;
+use gantry_planner::application::{services, status};
 use lab::Machine;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit};
 use std::process::{Child, Command};
@@ -29,9 +30,11 @@ type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// Agent heartbeat interval. The tasks of a lost node are rescheduled after four intervals.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1500);
-/// Divisor that sizes the benchmark steps: each service owns 1/20 of the tasks, and 1/20 of the nodes fail.
-const SAMPLE_DIVISOR: u32 = 20;
+/// One in this many nodes fails.
+const FAILURE_DIVISOR: u32 = 20;
 const IDLE_DURATION: Duration = Duration::from_secs(10);
+/// How many applications are added one by one after the others run.
+const LATER_APPLICATIONS: u32 = 5;
 const WRITE_DURATION: Duration = Duration::from_secs(5);
 
 #[tokio::main]
@@ -43,12 +46,14 @@ async fn main() -> Outcome {
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["agents", leader, token, from, to] => agents::run(leader, token, from.parse()?..to.parse()?).await,
         ["manager", leader, token] => follow(leader, token).await,
-        [agents, tasks, store] => lead(agents.parse()?, tasks.parse()?, store).await,
-        [agents, tasks] => ["embedded", "etcd"].into_iter().try_for_each(|store| {
-            let status = Process::start(&[agents, tasks, store])?.0.wait()?;
+        [agents, applications, tasks, store] => {
+            lead(agents.parse()?, applications.parse()?, tasks.parse()?, store).await
+        }
+        [agents, applications, tasks] => ["embedded", "etcd"].into_iter().try_for_each(|store| {
+            let status = Process::start(&[agents, applications, tasks, store])?.0.wait()?;
             if status.success() { Ok(()) } else { Err(format!("the {store} benchmark failed").into()) }
         }),
-        _ => Err("usage: scale AGENTS TASKS [embedded|etcd]".into()),
+        _ => Err("usage: scale AGENTS APPLICATIONS TASKS [embedded|etcd]".into()),
     }
 }
 
@@ -84,13 +89,16 @@ async fn follow(leader: &str, token: &str) -> Outcome {
     std::future::pending().await
 }
 
-async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
-    println!("\n### {store}: {agents} agents, {tasks} tasks, a heartbeat every {HEARTBEAT_INTERVAL:?}\n");
+async fn lead(agents: u32, applications: u32, tasks: u32, store: &str) -> Outcome {
+    let each =
+        tasks.checked_div(applications).filter(|it| *it >= 2).ok_or("an application needs two tasks")?;
+    println!("\n### {store}: {agents} agents, {applications} applications of {each} tasks\n");
     // Child processes create their directories under this one, so they are cleaned up with it.
     let dir = tempfile::tempdir()?;
     let etcd = (store == "etcd").then(|| lab::new_etcd(&[]));
     let leader = Machine::with("leader", Timing::default()).await;
     let cluster = &leader.cluster;
+    cluster.controllers().register(|_| applications::Deployments::default());
     let mut spec = SwarmSpec { name: "default".into(), ..SwarmSpec::default() };
     spec.dispatcher.heartbeat_period = HEARTBEAT_INTERVAL.as_nanos().try_into()?;
     let (listen_addr, advertise_addr) = (leader.addr.clone(), leader.addr.clone());
@@ -123,19 +131,22 @@ async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
     }
     write(cluster).await?;
 
-    let (step, lost) = (Step::begin()?, agents / SAMPLE_DIVISOR);
+    let (step, lost) = (Step::begin()?, agents / FAILURE_DIVISOR);
     let crowd = |from: u32, to: u32| {
         Process::start(&["agents", &leader.addr, &tokens.worker, &from.to_string(), &to.to_string()])
     };
     let (doomed, _others) = (crowd(0, lost)?, crowd(lost, agents)?);
     until(cluster, |state| nodes_in(state, NodeState::Ready) == agents as usize + 3).await?;
     step.end(&format!("{agents} agents join"))?;
-    run_tasks(cluster, tasks).await?;
+    let tasks = tokio::select! {
+        tasks = run_applications(cluster, applications, each) => tasks?,
+        failed = applications::log_in(cluster) => return failed,
+    };
 
     let step = Step::begin()?;
     tokio::time::sleep(IDLE_DURATION).await;
     step.end("heartbeats only")?;
-    update(cluster, tasks / SAMPLE_DIVISOR).await?;
+    update(cluster).await?;
 
     let step = Step::begin()?;
     drop(doomed);
@@ -166,29 +177,43 @@ async fn write(cluster: &Cluster) -> Outcome {
     step.end(&format!("{} sequential writes per second", count / WRITE_DURATION.as_secs()))
 }
 
-fn service(number: u32, image: &str, replicas: u32) -> ServiceSpec {
-    let update =
-        UpdateConfig { parallelism: u64::from(replicas / 10), monitor: 1, ..UpdateConfig::default() };
-    ServiceSpec { update_config: Some(update), ..lab::service(&format!("s{number}"), image, replicas.into()) }
-}
-
-async fn run_tasks(cluster: &Cluster, tasks: u32) -> Outcome {
+/// Deploys the applications, and then a few more one by one. Returns the number of tasks.
+async fn run_applications(cluster: &Cluster, count: u32, each: u32) -> Outcome<u32> {
     let step = Step::begin()?;
-    for number in 0..SAMPLE_DIVISOR {
-        cluster.create_service(service(number, "first", tasks / SAMPLE_DIVISOR)).await?;
+    for number in 0..count {
+        applications::deploy(cluster, &format!("app{number}"), each).await?;
     }
-    until(cluster, |state| have(state, tasks, TaskState::Running)).await?;
-    step.end(&format!("{tasks} tasks of {SAMPLE_DIVISOR} services run"))
+    until(cluster, |state| have(state, count * each, TaskState::Running)).await?;
+    step.end(&format!("{count} applications with {} tasks run", count * each))?;
+    let step = Step::begin()?;
+    let has_ended = |state: &State, number| status(state, &format!("app{number}")).running().is_none();
+    until(cluster, |state| (0..count).all(|number| has_ended(state, number))).await?;
+    cluster.settle().await?;
+    step.end("after that, until the deployments have ended and the nodes have the routes")?;
+    for name in (count..count + LATER_APPLICATIONS).map(|number| format!("app{number}")) {
+        let step = Step::begin()?;
+        applications::deploy(cluster, &name, each).await?;
+        let running = |state: &State| {
+            let tasks = services(state, &name).flat_map(|service| state.tasks_of_service(&service.id));
+            tasks.filter(|task| task.status.state == TaskState::Running).count()
+        };
+        until(cluster, |state| running(state) == each as usize).await?;
+        step.end("one more application runs")?;
+        until(cluster, |state| status(state, &name).running().is_none()).await?;
+        cluster.settle().await?;
+    }
+    Ok((count + LATER_APPLICATIONS) * each)
 }
 
-async fn update(cluster: &Cluster, replicas: u32) -> Outcome {
-    let (step, version) = (Step::begin()?, cluster.service("s0").await?.version);
-    cluster
-        .update_service("s0", version, service(0, "second", replicas), RegistryAuthFrom::Spec, Rollback::No)
-        .await?;
-    let status = |state: &State| Some(state.service_named("s0")?.update_status.as_ref()?.state);
+async fn update(cluster: &Cluster) -> Outcome {
+    const NAME: &str = "app0_web";
+    let (step, service) = (Step::begin()?, cluster.service(NAME).await?);
+    let mut spec = service.spec.clone();
+    spec.task_template.container_spec.get_or_insert_default().image = "second".into();
+    cluster.update_service(NAME, service.version, spec, RegistryAuthFrom::Spec, Rollback::No).await?;
+    let status = |state: &State| Some(state.service_named(NAME)?.update_status.as_ref()?.state);
     until(cluster, |state| status(state).is_some_and(|status| status.is_completed())).await?;
-    step.end(&format!("{replicas} tasks are updated, a tenth at a time"))
+    step.end("a service is updated, a tenth at a time")
 }
 
 fn nodes_in(state: &State, wanted: NodeState) -> usize {
@@ -219,7 +244,7 @@ async fn until(cluster: &Cluster, is_reached: impl Fn(&State) -> bool) -> Outcom
             return Ok(());
         }
         tokio::time::sleep(
-            (looked.elapsed() * 20).clamp(Duration::from_millis(10), Duration::from_millis(500)),
+            (looked.elapsed() * 20).clamp(Duration::from_millis(2), Duration::from_millis(500)),
         )
         .await;
     }
@@ -240,7 +265,7 @@ impl Step {
 
     fn end(&self, what: &str) -> Outcome {
         let (seconds, cpu) = (self.at.elapsed().as_secs_f64(), Self::begin()?.cpu - self.cpu);
-        println!("| {what} | {seconds:.1} | {cpu:.1} | {} |", megabytes("self", "VmRSS")?);
+        println!("| {what} | {seconds:.2} | {cpu:.2} | {} |", megabytes("self", "VmRSS")?);
         Ok(())
     }
 }

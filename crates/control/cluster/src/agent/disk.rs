@@ -5,7 +5,7 @@
 //! snapshot is written. Each snapshot has a fresh log ID, so records from the previous log are ignored.
 
 use super::{Agent, ReceivedAssignment};
-use crate::assignment::AssignmentChange;
+use crate::assignment::{OwnChange, SharedChange};
 use crate::error::{Error, Result};
 use crate::identity::files;
 use crate::identity::keystore::Keystore;
@@ -27,7 +27,7 @@ use std::time::Duration;
 const ASSIGNMENT_SEAL_LABEL: &str = "this node's assignment";
 const RECORD_SEAL_LABEL: &str = "a change of this node's assignment";
 /// Format version of both the snapshot and the log records.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 /// Window in which status reports are batched into one write.
 const WRITE_BATCH_DELAY: Duration = Duration::from_millis(100);
 /// Minimum log size before a new snapshot is written.
@@ -51,7 +51,8 @@ pub struct AgentFile<A = Assignment> {
 #[derive(Serialize, Deserialize)]
 struct Record {
     log: String,
-    assignment: AssignmentChange,
+    own: OwnChange,
+    shared: SharedChange,
     /// Changed statuses. `None` removes the task's status.
     statuses: BTreeMap<TaskId, Option<TaskStatus>>,
 }
@@ -83,7 +84,8 @@ pub fn load(dir: &Path, keystore: &Keystore) -> Result<Option<AgentFile>> {
     let mut rest = records.as_deref().unwrap_or_default();
     // A truncated final record is safe to ignore because its write was never acknowledged.
     while let Some(record) = next_record(&mut rest, keystore).filter(|record| record.log == saved.log) {
-        record.assignment.apply(&mut saved.assignment);
+        record.own.apply(&mut saved.assignment);
+        record.shared.apply(&mut saved.assignment.shared);
         for (task, status) in record.statuses {
             match status {
                 Some(status) => drop(saved.statuses.insert(task, status)),
@@ -170,13 +172,14 @@ impl PersistedState {
         received: Arc<ReceivedAssignment>,
         statuses: BTreeMap<TaskId, TaskStatus>,
     ) -> io::Result<Self> {
-        let assignment = AssignmentChange::between(&self.received.assignment, &received.assignment);
+        let (old, new) = (&self.received.assignment, &received.assignment);
+        let (own, shared) = (OwnChange::between(old, new), SharedChange::between(&old.shared, &new.shared));
         let differing = statuses.iter().filter(|(task, status)| self.statuses.get(*task) != Some(status));
         let gone = self.statuses.keys().filter(|task| !statuses.contains_key(*task));
         let changed = differing.map(|(task, status)| (task.clone(), Some(status.clone())));
         let changed: BTreeMap<_, _> = changed.chain(gone.map(|task| (task.clone(), None))).collect();
-        if !assignment.is_empty() || !changed.is_empty() {
-            let record = Record { log: self.log.clone(), assignment, statuses: changed };
+        if !own.is_empty() || !shared.is_empty() || !changed.is_empty() {
+            let record = Record { log: self.log.clone(), own, shared, statuses: changed };
             let sealed =
                 keystore.seal(RECORD_SEAL_LABEL, &serde_json::to_vec(&record)?).map_err(io::Error::other)?;
             let length = u32::try_from(sealed.len()).map_err(io::Error::other)?;

@@ -3,7 +3,7 @@
 
 use super::heartbeat::HeartbeatSender;
 use super::{Agent, ConnectionState, NodeAddresses, ReceivedAssignment, lease, logs, tunnel};
-use crate::assignment::AssignmentChange;
+use crate::assignment::Receiver;
 use crate::config::RemoteManager;
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::next_waiting;
@@ -15,7 +15,6 @@ use crate::rpc::status::error_of;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeRole;
 use gantry_model::task::TaskState;
-use gantry_planner::Assignment;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -120,19 +119,26 @@ async fn session(agent: &Agent) -> Result<()> {
     let (channel, mut stream) = tokio::time::timeout(OPEN_TIMEOUT, opened)
         .await
         .map_err(|_| Error::unavailable("timed out waiting for a manager"))??;
-    let first = tokio::time::timeout(OPEN_TIMEOUT, stream.message())
-        .await
-        .map_err(|_| Error::unavailable("timed out waiting for an assignment from the leader"))?
-        .map_err(|s| error_of(&s).0)?
-        .ok_or_else(|| Error::unavailable("the leader closed the session"))?;
+    let mut receiver = Receiver::default();
+    let first = loop {
+        let message = tokio::time::timeout(OPEN_TIMEOUT, stream.message())
+            .await
+            .map_err(|_| Error::unavailable("timed out waiting for an assignment from the leader"))?
+            .map_err(|s| error_of(&s).0)?
+            .ok_or_else(|| Error::unavailable("the leader closed the session"))?;
+        if !message.is_continued {
+            break message;
+        }
+        receive(agent, &mut receiver, &message)?;
+    };
     let (session, opened_at) = (first.session_id.clone(), first.index);
     let (period, periods) = watch::channel(Duration::from_millis(first.heartbeat_millis.max(50)));
-    take(agent, &channel, first, &period);
+    take(agent, &channel, &mut receiver, first, &period)?;
     agent.shared.link.send_replace(ConnectionState::Up);
     agent.shared.reports.resend();
     // The session ends as soon as any of these futures completes.
     tokio::select! {
-        ended = listen(agent, &channel, &mut stream, &period) => ended,
+        ended = listen(agent, &channel, &mut stream, receiver, &period) => ended,
         ended = beat(agent, channel.clone(), session.clone(), opened_at, periods) => ended,
         ended = report(agent, channel.clone(), session) => ended,
         ended = super::volumes::report_changes(agent) => ended,
@@ -151,15 +157,22 @@ async fn listen(
     agent: &Agent,
     channel: &Channel,
     stream: &mut Streaming<SessionMessage>,
+    mut receiver: Receiver,
     period: &watch::Sender<Duration>,
 ) -> Result<()> {
     while let Some(message) = stream.message().await.map_err(|s| error_of(&s).0)? {
-        take(agent, channel, message, period);
+        take(agent, channel, &mut receiver, message, period)?;
     }
     Ok(())
 }
 
-fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &watch::Sender<Duration>) {
+fn take(
+    agent: &Agent,
+    channel: &Channel,
+    receiver: &mut Receiver,
+    mut message: SessionMessage,
+    period: &watch::Sender<Duration>,
+) -> Result<()> {
     if message.heartbeat_millis > 0 {
         let told = Duration::from_millis(message.heartbeat_millis.max(50));
         period.send_if_modified(|period| std::mem::replace(period, told) != told);
@@ -177,16 +190,7 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
     if let Ok(wanted) = crate::json::from_slice(&message.tls_info) {
         agent.shared.wanted_tls.send_replace(Some(wanted));
     }
-    match assignment(agent, &message) {
-        Ok(Some(assignment)) => {
-            let received = ReceivedAssignment { assignment, index: message.index };
-            agent.shared.assignment.send_replace(Some(Arc::new(received)));
-        }
-        Ok(None) => {}
-        Err(error) => {
-            tracing::error!(%error, "failed to decode the new assignment from the leader, so this node keeps the previous assignment")
-        }
-    }
+    receive(agent, receiver, &message)?;
     if message.has_image_request {
         agent.shared.image_request.notify_one();
     }
@@ -206,23 +210,20 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
             Err(error) => tracing::warn!(%error, "failed to decode the leader's log request"),
         }
     }
+    Ok(())
 }
 
-/// Returns the node's assignment as updated by `message`. A full assignment in the message replaces the
-/// current assignment. A delta is applied to the current assignment. If the message contains neither, returns
-/// `None`.
-fn assignment(agent: &Agent, message: &SessionMessage) -> serde_json::Result<Option<Assignment>> {
-    if !message.assignment.is_empty() {
-        return crate::json::from_slice(&message.assignment).map(Some);
+/// Passes on the node's new assignment if `message` completes an update. After an error, the node keeps its
+/// assignment until the next session has sent a whole one.
+fn receive(agent: &Agent, receiver: &mut Receiver, message: &SessionMessage) -> Result<()> {
+    let received = receiver.receive(message).map_err(|e| Error::from_cause("update the assignment", &e))?;
+    if let Some(assignment) = received {
+        agent
+            .shared
+            .assignment
+            .send_replace(Some(Arc::new(ReceivedAssignment { assignment, index: message.index })));
     }
-    if message.changes.is_empty() {
-        return Ok(None);
-    }
-    let change: AssignmentChange = crate::json::from_slice(&message.changes)?;
-    let mut assignment =
-        agent.shared.assignment.borrow().as_ref().map(|old| old.assignment.clone()).unwrap_or_default();
-    change.apply(&mut assignment);
-    Ok(Some(assignment))
+    Ok(())
 }
 
 async fn beat(

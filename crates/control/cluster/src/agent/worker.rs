@@ -115,8 +115,8 @@ impl Worker {
         if let Err(error) = disk::save(&self.agent).await {
             tracing::error!(%error, "failed to save the leader's assignment to disk. If this node restarts, the node will load an outdated assignment");
         }
-        let before = self.before.as_ref().and_then(|before| before.assignment.overlay.as_ref());
-        if let Some(overlay) = assignment.overlay.as_ref().filter(|overlay| before != Some(overlay)) {
+        let before = self.before.as_ref().and_then(|before| before.assignment.overlay());
+        if let Some(overlay) = assignment.overlay().filter(|overlay| before.as_ref() != Some(overlay)) {
             self.agent.shared.config.executor.learn_overlay(overlay.clone()).await;
             // Templates must give the same volume names here as on the managers.
             if let Some(own) =
@@ -160,7 +160,7 @@ impl Worker {
     /// Applies the latest assignment's transfers of applications. After an error, the next assignment repeats
     /// that.
     async fn follow_transfers(&mut self) {
-        let entries = self.before.iter().flat_map(|it| it.assignment.rbac.entries.iter());
+        let entries = self.before.iter().flat_map(|it| it.assignment.shared.rbac.entries.iter());
         let transfers = Vec::from_iter(entries.filter_map(|it| Transfer::from_record(&it.record)).cloned());
         if transfers == self.transfers {
             return;

@@ -2,60 +2,49 @@
 //! thousand services produces a delta with a single entry. This module performs no I/O.
 
 use gantry_model::cluster_volume::CsiOperation;
-use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::http_ingress::HttpIngressChange;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::list::ListChange;
 use gantry_model::network::Network;
-use gantry_model::overlay::change::OverlayChange;
+use gantry_model::overlay::change::{MeshChange, OverlayChange};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
 use gantry_model::volume_move::MoveAssignment;
 use gantry_model::volume_standby::StandbyAssignment;
 use gantry_planner::Assignment;
+use gantry_planner::assignment::SharedState;
 use gantry_rbac::record::Entry;
 use serde::{Deserialize, Serialize};
 
-/// The difference between a node's assignment and a newer one.
+/// The difference between a node's assignment and a newer one, except for [`Assignment::shared`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct AssignmentChange {
+pub struct OwnChange {
     tasks: ListChange<Shared<Task>>,
     secrets: ListChange<Shared<Secret>>,
     configs: ListChange<Shared<Config>>,
     overlay: OverlayChange,
     networks: ListChange<Network>,
-    #[serde(default)]
-    http_ingress: ListChange<Shared<HttpIngressService>>,
-    /// The new ingress configuration, if it changed. The tuple distinguishes a removal (`[null]`) in JSON.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    ingress_config: Option<(Option<Shared<IngressConfig>>,)>,
-    /// The new RBAC index and the changed RBAC records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    rbac: Option<(u64, ListChange<Shared<Entry>>)>,
     /// The full list of volume moves, if any of them changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     volume_moves: Option<Vec<MoveAssignment>>,
     /// The full list of standby copies, if any of them changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     standbys: Option<Vec<StandbyAssignment>>,
     /// The full list of operations on cluster volumes, if it changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     csi_operations: Option<Vec<CsiOperation>>,
 }
 
-impl AssignmentChange {
+impl OwnChange {
     /// Computes the delta from `old` to `new`. Ignores status changes that the node itself reported.
     pub fn between(old: &Assignment, new: &Assignment) -> Self {
         Self {
             tasks: ListChange::between(&old.tasks, &new.tasks),
             secrets: ListChange::between(&old.secrets, &new.secrets),
             configs: ListChange::between(&old.configs, &new.configs),
-            overlay: OverlayChange::between(old.overlay.as_ref(), new.overlay.as_ref()),
+            overlay: OverlayChange::between(old.own_overlay.as_ref(), new.own_overlay.as_ref()),
             networks: ListChange::between(&old.networks, &new.networks),
-            http_ingress: ListChange::between(&old.http_ingress, &new.http_ingress),
-            ingress_config: (old.ingress_config != new.ingress_config).then(|| (new.ingress_config.clone(),)),
-            rbac: (old.rbac != new.rbac)
-                .then(|| (new.rbac.index, ListChange::between(&old.rbac.entries, &new.rbac.entries))),
             volume_moves: (old.volume_moves != new.volume_moves).then(|| new.volume_moves.clone()),
             standbys: (old.standbys != new.standbys).then(|| new.standbys.clone()),
             csi_operations: (old.csi_operations != new.csi_operations).then(|| new.csi_operations.clone()),
@@ -73,11 +62,9 @@ impl AssignmentChange {
             tasks,
             secrets,
             configs,
-            overlay,
+            own_overlay,
             networks,
-            http_ingress,
-            ingress_config,
-            rbac,
+            shared: _,
             volume_moves,
             standbys,
             csi_operations,
@@ -85,16 +72,8 @@ impl AssignmentChange {
         self.tasks.apply(tasks);
         self.secrets.apply(secrets);
         self.configs.apply(configs);
-        self.overlay.apply(overlay);
+        self.overlay.apply(own_overlay);
         self.networks.apply(networks);
-        self.http_ingress.apply(http_ingress);
-        if let Some((config,)) = self.ingress_config {
-            *ingress_config = config;
-        }
-        if let Some((index, change)) = self.rbac {
-            rbac.index = index;
-            change.apply(&mut rbac.entries);
-        }
         if let Some(moves) = self.volume_moves {
             *volume_moves = moves;
         }
@@ -107,9 +86,83 @@ impl AssignmentChange {
     }
 }
 
+/// The difference between two shared states. A part that has not changed is `None`, and keeps its allocation.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct SharedChange {
+    /// Whether the delta starts from an empty state, whatever the node has.
+    is_whole: bool,
+    mesh: Option<MeshChange>,
+    http_ingress: Option<HttpIngressChange>,
+    /// The tuple distinguishes a removal (`[null]`) in JSON.
+    ingress_config: Option<(Option<Shared<IngressConfig>>,)>,
+    certificates: Option<ListChange<Shared<Secret>>>,
+    challenges: Option<ListChange<Shared<Config>>>,
+    /// The new RBAC index and the changed RBAC records.
+    rbac: Option<(u64, ListChange<Shared<Entry>>)>,
+}
+
+impl SharedChange {
+    /// Computes the delta from `old` to `new`.
+    pub fn between(old: &SharedState, new: &SharedState) -> Self {
+        let SharedState { mesh, http_ingress, ingress_config, certificates, challenges, rbac } = new;
+        Self {
+            is_whole: false,
+            mesh: (old.mesh != *mesh).then(|| MeshChange::between(Some(&old.mesh), Some(mesh))),
+            http_ingress: (old.http_ingress != *http_ingress)
+                .then(|| HttpIngressChange::between(&old.http_ingress, http_ingress)),
+            ingress_config: (old.ingress_config != *ingress_config).then(|| (ingress_config.clone(),)),
+            certificates: (old.certificates != *certificates)
+                .then(|| ListChange::between(&old.certificates, certificates)),
+            challenges: (old.challenges != *challenges)
+                .then(|| ListChange::between(&old.challenges, challenges)),
+            rbac: (old.rbac != *rbac || old.rbac.index != rbac.index)
+                .then(|| (rbac.index, ListChange::between(&old.rbac.entries, &rbac.entries))),
+        }
+    }
+
+    /// Computes the delta that turns any state into `new`.
+    pub fn whole(new: &SharedState) -> Self {
+        Self { is_whole: true, ..Self::between(&SharedState::default(), new) }
+    }
+
+    /// Returns whether the delta is empty.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Applies the delta to `state`.
+    pub fn apply(self, state: &mut SharedState) {
+        if self.is_whole {
+            *state = SharedState::default();
+        }
+        if let Some(change) = self.mesh {
+            let mut mesh = Some(std::mem::take(&mut state.mesh));
+            change.apply(&mut mesh);
+            state.mesh = mesh.unwrap_or_default();
+        }
+        if let Some(change) = self.http_ingress {
+            change.apply(&mut state.http_ingress);
+        }
+        if let Some((config,)) = self.ingress_config {
+            state.ingress_config = config;
+        }
+        if let Some(change) = self.certificates {
+            change.apply(&mut state.certificates);
+        }
+        if let Some(change) = self.challenges {
+            change.apply(&mut state.challenges);
+        }
+        if let Some((index, change)) = self.rbac {
+            state.rbac.index = index;
+            change.apply(&mut state.rbac.entries);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gantry_model::http_ingress::{HttpIngressService, HttpIngressTask};
     use gantry_model::id::{NetworkId, NodeId, ServiceId, TaskId};
     use gantry_model::overlay::{
         IngressPort, IngressState, OverlayEndpoint, OverlayNetwork, OverlayState, ServiceVip, Subnet,
@@ -135,7 +188,7 @@ mod tests {
         }
     }
 
-    /// Builds an assignment with one task and one port per service.
+    /// Builds an assignment with one task, one port and one backend of a route per service.
     fn assignment(services: std::ops::Range<u32>) -> Assignment {
         let endpoint = |n| {
             Shared::from(OverlayEndpoint {
@@ -173,41 +226,48 @@ mod tests {
             node_id: NodeId::default(),
             node_address: Ipv4Addr::LOCALHOST.into(),
             networks: vec![network.into()],
-            ingress: Some(
-                IngressState {
-                    vni: 4096,
-                    ports: services.clone().map(port).collect(),
-                    ..IngressState::default()
-                }
-                .into(),
-            ),
+            ingress: None,
         };
+        let mesh = IngressState {
+            vni: 4096,
+            ports: services.clone().map(port).collect(),
+            ..IngressState::default()
+        };
+        let backend =
+            |n| HttpIngressTask { id: task(n).id, node: NodeId::default(), addresses: vec![address(n)] };
+        let routed =
+            HttpIngressService { tasks: services.clone().map(backend).collect(), ..Default::default() };
+        let shared =
+            SharedState { mesh: mesh.into(), http_ingress: vec![routed.into()].into(), ..Default::default() };
         let tasks = services.map(task).map(Shared::from).collect();
-        Assignment { tasks, overlay: Some(overlay), ..Assignment::default() }
+        Assignment { tasks, own_overlay: Some(overlay), shared: shared.into(), ..Assignment::default() }
+    }
+
+    fn encode(old: &Assignment, new: &Assignment) -> Vec<u8> {
+        serde_json::to_vec(&(OwnChange::between(old, new), SharedChange::between(&old.shared, &new.shared)))
+            .unwrap()
     }
 
     #[test]
     fn changes_make_the_new_assignment_of_the_old() {
-        for (old, new) in [(1..5, 2..7), (1..5, 1..1), (1..1, 1..5), (3..4, 3..4)] {
-            let (mut old, new) = (assignment(old), assignment(new));
-            let change = AssignmentChange::between(&old, &new);
-            assert_eq!(change.is_empty(), old == new);
-            let told: AssignmentChange =
-                serde_json::from_slice(&serde_json::to_vec(&change).expect("json")).expect("read");
-            told.apply(&mut old);
+        let some = [1..5, 2..7, 1..1, 3..4].map(assignment);
+        let all = || some.iter().cloned().chain([Assignment::default()]);
+        for (mut old, new) in all().flat_map(|old| all().map(move |new| (old.clone(), new))) {
+            let (own, shared): (OwnChange, SharedChange) =
+                serde_json::from_slice(&encode(&old, &new)).unwrap();
+            assert_eq!(own.is_empty() && shared.is_empty(), old == new);
+            let mut replaced = old.shared.clone();
+            SharedChange::whole(&new.shared).apply(&mut replaced);
+            assert_eq!(replaced, new.shared);
+            own.apply(&mut old);
+            shared.apply(&mut old.shared);
             assert_eq!(old, new);
         }
-        let (mut old, nothing) = (assignment(1..3), Assignment::default());
-        AssignmentChange::between(&old, &nothing).apply(&mut old);
-        assert_eq!(old, nothing);
     }
 
     #[test]
     fn one_service_more_is_told_in_as_few_words_among_a_thousand_as_among_ten() {
-        let told = |count: u32| {
-            let change = AssignmentChange::between(&assignment(1..count), &assignment(1..count + 1));
-            serde_json::to_vec(&change).expect("json").len()
-        };
+        let told = |count: u32| encode(&assignment(1..count), &assignment(1..count + 1)).len();
         let (few, many) = (told(10), told(1000));
         assert!(many < few + 20, "{few} bytes among ten, {many} among a thousand");
     }
@@ -217,8 +277,8 @@ mod tests {
         let (old, mut new) = (assignment(1..3), assignment(1..3));
         new.tasks[0].status.state = TaskState::Running;
         new.tasks[0].running_at = Some(jiff::Timestamp::UNIX_EPOCH.into());
-        assert!(AssignmentChange::between(&old, &new).is_empty());
+        assert!(OwnChange::between(&old, &new).is_empty());
         new.tasks[0].desired_state = TaskState::Shutdown;
-        assert!(!AssignmentChange::between(&old, &new).is_empty());
+        assert!(!OwnChange::between(&old, &new).is_empty());
     }
 }

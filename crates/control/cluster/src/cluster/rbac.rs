@@ -46,8 +46,12 @@ impl Cluster {
     /// yet.
     pub fn policy(&self) -> Option<Arc<Policy>> {
         let node = self.inside().ok()?;
-        let assigned =
-            node.agent().assignment().borrow().as_ref().map(|received| received.assignment.rbac.clone());
+        let assigned = node
+            .agent()
+            .assignment()
+            .borrow()
+            .as_ref()
+            .map(|received| received.assignment.shared.rbac.clone());
         // A starting manager replays its log from an old snapshot. Tokens revoked since then must not become
         // valid again.
         let known = assigned.as_ref().map_or(0, |rights| rights.index);

@@ -1,6 +1,6 @@
 //! Runs the registered controllers for one term, retrying with backoff and recording failures.
 
-use super::{Controller, Step, StoreWatch, Term};
+use super::{Controller, Step, Term, Watched};
 use crate::backend::ProposeError;
 use crate::error::{Error, chain};
 use futures_util::FutureExt;
@@ -30,9 +30,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_SLEEP: Duration = Duration::from_secs(30);
 /// Maximum number of new tasks per batch (about 1 MB).
 const MAX_NEW_TASKS: usize = 1000;
-/// Throttles CPU-bound controllers. If a plan produces no changes, the controller sleeps for the planning
-/// time multiplied by this factor. Without the sleep, status reports from large services would cause constant
-/// replanning and saturate a CPU.
+/// Throttles controllers whose plans are slow. If a plan produces no changes, the controller sleeps for the
+/// planning time multiplied by this factor. Without the sleep, status reports from large services would cause
+/// constant replanning and saturate a CPU.
 const IDLE_FACTOR: u32 = 5;
 /// Bounds on how long a controller sleeps after a plan that produced no changes. If the computed delay is
 /// below the minimum, the controller does not sleep. If the delay is above the maximum, the controller sleeps
@@ -107,14 +107,14 @@ impl Controllers {
     }
 }
 
-/// Runs a controller's reconciliation loop indefinitely. Returns only if [`Controller::plan`] panics on a
-/// blocking thread.
+/// Runs a controller's reconciliation loop indefinitely. Returns only if [`Controller::plan`] panics.
 async fn drive<C: Controller>(mut controller: C, term: &Term, failures: &Failures) {
-    let mut store = StoreWatch(term.manager.store.watch());
+    let mut store = term.manager.store.watch();
     // A panic of the previous instance counts as a failure.
     let mut failed = u32::from(failures.lock().contains_key(C::NAME));
     loop {
-        store.0.borrow_and_update();
+        store.borrow_and_update();
+        let seen = term.state();
         let outcome = match controller.observe(term).await {
             Ok(observation) => {
                 let Some((returned, outcome)) = step(controller, observation, term).await else { return };
@@ -129,13 +129,12 @@ async fn drive<C: Controller>(mut controller: C, term: &Term, failures: &Failure
                     failures.lock().remove(C::NAME);
                 }
                 if let Some(Idle { rest, until }) = idle {
-                    let changed = async {
-                        if let Some(rest) = rest {
-                            sleep(rest).await;
-                        }
-                        controller.changed(&mut store).await;
-                    };
-                    let _elapsed = tokio::time::timeout_at(until, changed).await;
+                    let (watched, rest) = (controller.watches(), rest.max(controller.debounce()));
+                    tokio::select! {
+                        () = changed(term, &mut store, seen, watched, rest) => {}
+                        () = controller.notified() => {}
+                        () = tokio::time::sleep_until(until) => {}
+                    }
                 }
             }
             Err((error, backoff)) => {
@@ -148,10 +147,36 @@ async fn drive<C: Controller>(mut controller: C, term: &Term, failures: &Failure
     }
 }
 
+/// Waits for at least `rest`, and until one of the `watched` parts of the store differs from `seen`.
+async fn changed(
+    term: &Term,
+    store: &mut watch::Receiver<u64>,
+    seen: Arc<State>,
+    watched: &[Watched],
+    rest: Duration,
+) {
+    let mut seen = Some(seen).filter(|_| !watched.is_empty());
+    if !rest.is_zero() {
+        sleep(rest).await;
+    }
+    // Each round lets go of the older state, which would keep all replaced objects in memory.
+    while let Some(old) = seen.take()
+        && store.changed().await.is_ok()
+    {
+        let new = term.state();
+        if watched.iter().any(|part| part.has_changed(&old, &new)) {
+            return;
+        }
+        seen = Some(new);
+    }
+    // Nothing is watched, or the store has stopped and the term is about to end.
+    std::future::pending().await
+}
+
 /// How long a controller waits after a step without changes.
 struct Idle {
     /// Initial delay during which changes do not wake the controller.
-    rest: Option<Duration>,
+    rest: Duration,
     until: Instant,
 }
 
@@ -177,12 +202,12 @@ async fn step<C: Controller>(
         (controller, step, begun.elapsed())
     };
     let (mut controller, Step { changes, effects, wake_at }, took) =
-        if C::IS_CPU_BOUND { gantry_task::spawn_blocking(plan).await.ok()? } else { plan() };
+        gantry_task::spawn_blocking(plan).await.ok()?;
     let idle = changes.is_empty().then(|| {
         let wait = wake_at.map_or(MAX_SLEEP, |at| at.duration_since(now).try_into().unwrap_or_default());
         let rest = (took * IDLE_FACTOR).min(IDLE_DELAY_RANGE.1);
         Idle {
-            rest: (C::IS_CPU_BOUND && rest > IDLE_DELAY_RANGE.0).then_some(rest),
+            rest: if rest > IDLE_DELAY_RANGE.0 { rest } else { Duration::ZERO },
             until: begun + wait.min(MAX_SLEEP),
         }
     });

@@ -7,7 +7,7 @@ use gantry_planner::{Ids, State};
 use jiff::SignedDuration;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::OnceCell;
 
 /// How long a new leader waits for the first heartbeats of the other managers.
 const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,6 +42,16 @@ impl Term {
         crate::identity::random().map(Ids::new).map_err(|error| Error::from_cause("generate IDs", &error))
     }
 
+    /// Runs `work` on a blocking thread, as everything must that reads all nodes or services.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T> {
+        let term = self.clone();
+        let done = gantry_task::spawn_blocking(move || work(&term)).await;
+        done.map_err(|error| Error::from_cause("read the cluster state", &error))
+    }
+
     /// Waits until the cluster time is reliable enough for scheduling jobs.
     pub(crate) async fn clocks_synced(&self) {
         self.clock_sync.get_or_init(|| self.learn_time()).await;
@@ -65,19 +75,6 @@ impl Term {
                 &node.id,
                 now.checked_add(SignedDuration::from_millis(node.clock_skew)).unwrap_or(now),
             );
-        }
-    }
-}
-
-/// Notifies a controller when the store has changed since the controller last observed it.
-pub struct StoreWatch(pub(super) watch::Receiver<u64>);
-
-impl StoreWatch {
-    /// Waits for a batch that the controller has not observed yet.
-    pub async fn changed(&mut self) {
-        if self.0.changed().await.is_err() {
-            // The store has stopped, so the term is about to end.
-            std::future::pending().await
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Scales services based on the request load and resource usage that nodes report, and on custom metrics.
 //! When a request arrives for a service that is scaled to zero, the node reports it immediately.
 
-use crate::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use crate::controller::{Controller, Step, Tasks, Term, Watched};
 use crate::error::Result;
 use crate::executor::TaskError;
 use crate::manager::writes;
@@ -127,7 +127,11 @@ impl Controller for Autoscalers {
         result
     }
 
-    async fn changed(&mut self, _: &mut StoreWatch) {
+    fn watches(&self) -> &'static [Watched] {
+        &[]
+    }
+
+    async fn notified(&mut self) {
         tokio::select! {
             Ok(()) = self.load_changes.changed() => {}
             () = self.fetches.wait() => {}

@@ -1,6 +1,6 @@
 //! Ends a CA rotation once every node has a certificate from the new CA.
 
-use crate::controller::{Controller, Step, Term};
+use crate::controller::{Controller, Step, Term, Watched};
 use crate::error::{Error, Result};
 use crate::identity::rotation;
 use crate::manager::writes::commit;
@@ -39,5 +39,9 @@ impl Controller for CaRotation {
             Ok((vec![Change::replace(Object::Cluster(Box::new(record)))], ()))
         })
         .await
+    }
+
+    fn watches(&self) -> &'static [Watched] {
+        &[Watched::Cluster, Watched::Nodes]
     }
 }

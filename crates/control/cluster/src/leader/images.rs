@@ -1,6 +1,6 @@
 //! Runs the periodic work of the image tracker: timeouts, and copies of images that no registry has.
 
-use crate::controller::{Controller, Step, StoreWatch, Term};
+use crate::controller::{Controller, Step, Term, Watched};
 use crate::error::Result;
 use gantry_planner::State;
 use jiff::Timestamp;
@@ -16,8 +16,7 @@ impl Controller for ImageCopies {
     type Observation = ();
     type Effect = Infallible;
 
-    async fn observe(&mut self, term: &Term) -> Result<()> {
-        term.manager.advance_image_tracker();
+    async fn observe(&mut self, _: &Term) -> Result<()> {
         Ok(())
     }
 
@@ -25,8 +24,12 @@ impl Controller for ImageCopies {
         Step::polling(Vec::new(), now, INTERVAL)
     }
 
+    async fn apply(&mut self, term: &Term, _: Vec<Infallible>) -> Result<()> {
+        term.blocking(|term| term.manager.advance_image_tracker()).await
+    }
+
     // Each round reads all services, which would be too much for every change of the store.
-    async fn changed(&mut self, _: &mut StoreWatch) {
-        std::future::pending().await
+    fn watches(&self) -> &'static [Watched] {
+        &[]
     }
 }

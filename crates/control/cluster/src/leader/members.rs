@@ -1,7 +1,7 @@
 //! Reconciles store membership with node roles: removes demoted and deleted managers and records manager
 //! reachability. Promoted nodes request membership themselves ([`crate::manager::control`]).
 
-use crate::controller::{Controller, Step, Term};
+use crate::controller::{Controller, Step, Term, Watched};
 use crate::error::Result;
 use crate::manager::Manager;
 use gantry_model::id::NodeId;
@@ -60,6 +60,10 @@ impl Controller for MembershipController {
             }
         }
         result
+    }
+
+    fn watches(&self) -> &'static [Watched] {
+        &[Watched::Nodes]
     }
 }
 

@@ -1,7 +1,7 @@
 //! Node health controller. Marks a node as down after missed heartbeats, or immediately if most other nodes
 //! report it as dead. Also fences nodes whose lease has expired and records clock skew.
 
-use crate::controller::{Controller, Step, StoreWatch, Term};
+use crate::controller::{Controller, Step, Term, Watched};
 use crate::error::Result;
 use futures_util::future::join_all;
 use gantry_model::id::NodeId;
@@ -52,9 +52,12 @@ impl NodeHealth {
         Self { detector: FailureDetector::default(), listening: term.since, idle_since: term.since }
     }
 
-    fn is_late(&self, term: &Term, id: &NodeId) -> bool {
-        let silent = term.manager.sessions.last_heard(id).map(|heard| heard.elapsed());
-        failure_detector::is_late(silent, self.listening.elapsed(), term.manager.heartbeat())
+    /// Restarts all deadlines if this manager was suspended or overloaded since its last step, because
+    /// heartbeats may then still be queued.
+    fn notice_stall(&mut self, period: Duration) {
+        if self.idle_since.elapsed() > POLL_INTERVAL_RANGE.1 + period {
+            self.listening = Instant::now();
+        }
     }
 }
 
@@ -65,27 +68,10 @@ impl Controller for NodeHealth {
 
     async fn observe(&mut self, term: &Term) -> Result<Heartbeats> {
         let period = term.manager.heartbeat();
-        if self.idle_since.elapsed() > POLL_INTERVAL_RANGE.1 + period {
-            // This manager was suspended or overloaded, so heartbeats may still be queued.
-            self.listening = Instant::now();
-        }
+        self.notice_stall(period);
         term.clocks_synced().await;
-        let (state, store) = (term.state(), &term.manager.store);
-        let expected = state
-            .nodes()
-            .iter()
-            .filter(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown));
-        let offset = store.clock_offset();
-        let skew = |id: &NodeId| {
-            Some((id.clone(), if id == store.id() { 0 } else { store.clocks().ahead(id)? } - offset))
-        };
-        Ok(Heartbeats {
-            evidence: evidence(term),
-            late: expected.map(|node| &node.id).filter(|id| self.is_late(term, id)).cloned().collect(),
-            expired: lease::silent(&state).filter(|id| has_lease_expired(term, id)).cloned().collect(),
-            skews: state.nodes().iter().filter_map(|node| skew(&node.id)).collect(),
-            period,
-        })
+        let listening = self.listening;
+        term.blocking(move |term| heartbeats(term, listening, period)).await
     }
 
     fn plan(&mut self, state: &State, heard: Heartbeats, now: Timestamp) -> Step<Action> {
@@ -105,14 +91,19 @@ impl Controller for NodeHealth {
     /// back off, which would delay detecting failures of other nodes.
     async fn apply(&mut self, term: &Term, actions: Vec<Action>) -> Result<()> {
         let manager = &term.manager;
+        // The step may have waited for a blocking thread.
+        self.notice_stall(manager.heartbeat());
         for action in actions {
             match action {
                 Action::MarkDead(id) => give_up(term, &id).await,
                 Action::MarkLate(ids) => {
                     let limit = manager.heartbeat() * MAX_MISSED_HEARTBEATS;
                     // The store batches these writes into one commit.
-                    join_all(ids.iter().map(|id| miss(term, id, limit, |node| self.is_late(term, &node.id))))
-                        .await;
+                    join_all(
+                        ids.iter()
+                            .map(|id| miss(term, id, limit, |node| is_late(term, &node.id, self.listening))),
+                    )
+                    .await;
                 }
                 Action::Fence(id, changes) => {
                     // Close the session to stop lease renewals. A new session first modifies the node object
@@ -133,9 +124,33 @@ impl Controller for NodeHealth {
         Ok(())
     }
 
-    async fn changed(&mut self, _: &mut StoreWatch) {
-        std::future::pending().await
+    fn watches(&self) -> &'static [Watched] {
+        &[]
     }
+}
+
+fn heartbeats(term: &Term, listening: Instant, period: Duration) -> Heartbeats {
+    let (state, store) = (term.state(), &term.manager.store);
+    let expected = state
+        .nodes()
+        .iter()
+        .filter(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown));
+    let offset = store.clock_offset();
+    let skew = |id: &NodeId| {
+        Some((id.clone(), if id == store.id() { 0 } else { store.clocks().ahead(id)? } - offset))
+    };
+    Heartbeats {
+        evidence: evidence(term),
+        late: expected.map(|node| &node.id).filter(|id| is_late(term, id, listening)).cloned().collect(),
+        expired: lease::silent(&state).filter(|id| has_lease_expired(term, id)).cloned().collect(),
+        skews: state.nodes().iter().filter_map(|node| skew(&node.id)).collect(),
+        period,
+    }
+}
+
+fn is_late(term: &Term, id: &NodeId, listening: Instant) -> bool {
+    let silent = term.manager.sessions.last_heard(id).map(|heard| heard.elapsed());
+    failure_detector::is_late(silent, listening.elapsed(), term.manager.heartbeat())
 }
 
 /// Returns whether an unresponsive node's lease has expired, which guarantees that its singleton tasks have

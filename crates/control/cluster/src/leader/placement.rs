@@ -1,6 +1,6 @@
 //! Applies the [`Planner`]'s decisions to create, place, update and remove tasks.
 
-use crate::controller::{Controller, Step, StoreWatch, Term};
+use crate::controller::{Controller, Step, Term, Watched};
 use crate::error::Result;
 use gantry_planner::image_distribution::Prefetched;
 use gantry_planner::{Ids, Planner, State};
@@ -21,7 +21,6 @@ impl Placement {
 
 impl Controller for Placement {
     const NAME: &'static str = "placement";
-    const IS_CPU_BOUND: bool = true;
     const ASSIGNS_CAPACITY: bool = true;
     type Observation = Ids;
     type Effect = Infallible;
@@ -41,10 +40,13 @@ impl Controller for Placement {
         Ok(())
     }
 
-    async fn changed(&mut self, store: &mut StoreWatch) {
-        tokio::select! {
-            () = store.changed() => {}
-            Ok(()) = self.prefetched.changed() => {}
+    fn watches(&self) -> &'static [Watched] {
+        &[Watched::Everything]
+    }
+
+    async fn notified(&mut self) {
+        if self.prefetched.changed().await.is_err() {
+            std::future::pending().await
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Garbage-collects expired silences, orphaned resources, and resources whose finalizers have completed.
 
-use crate::controller::{Controller, Step, Term};
+use crate::controller::{Controller, Step, Term, Watched};
 use crate::error::Result;
 use gantry_planner::resource::Resources;
 use gantry_planner::{State, kinds, silence};
@@ -31,5 +31,9 @@ impl Controller for ResourceCollector {
         let changes = if is_clean { Vec::new() } else { kinds::collect_garbage(state, now) };
         self.clean = changes.is_empty().then(|| resources.clone());
         Step { changes, effects: Vec::new(), wake_at }
+    }
+
+    fn watches(&self) -> &'static [Watched] {
+        &[Watched::Resources]
     }
 }

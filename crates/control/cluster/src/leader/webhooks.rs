@@ -3,7 +3,7 @@
 //! Pending notifications are recorded in the store so that a new leader can resume them. Delivery may
 //! therefore be duplicated.
 
-use crate::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use crate::controller::{Controller, Step, Tasks, Term, Watched};
 use crate::error::Result;
 use crate::manager::writes;
 use gantry_model::id::ServiceId;
@@ -59,7 +59,11 @@ impl Controller for JobWebhooks {
         Ok(())
     }
 
-    async fn changed(&mut self, _: &mut StoreWatch) {
+    fn watches(&self) -> &'static [Watched] {
+        &[]
+    }
+
+    async fn notified(&mut self) {
         self.0.wait().await;
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Manager;
 use super::writes::commit;
-use crate::assignment::{AssignmentChange, stops_serving};
+use crate::assignment::{SentAssignment, Update};
 use crate::backend::ProposeError;
 use crate::error::Error;
 use crate::identity::Subject;
@@ -26,10 +26,7 @@ use gantry_model::volume_move::MoveReport;
 use gantry_model::volume_standby::StandbyReport;
 use gantry_planner::failure_detector::judge_data_path;
 use gantry_planner::lease::LEASE_DURATION;
-use gantry_planner::{
-    AffectedNodes, Assignment, Change, Object, Revision, cluster_volume, node_name, usage, volume_move,
-    volume_standby,
-};
+use gantry_planner::{Change, Object, cluster_volume, node_name, usage, volume_move, volume_standby};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -40,8 +37,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Number of messages buffered for a slow agent.
-const BACKLOG: usize = 16;
+/// Number of messages buffered for a slow agent. Its next update is built only when these have left.
+const BACKLOG: usize = 2;
 /// Maximum number of attempts to update a node when the update conflicts with concurrent writes.
 const MAX_ATTEMPTS: usize = 8;
 
@@ -93,12 +90,17 @@ impl Manager {
         self.timing.agent_heartbeat.unwrap_or(by_spec)
     }
 
-    /// Brings the node assignments up to date with the store, and wakes the sessions of the affected nodes.
-    /// If `is_for_all` is true, wakes all sessions.
-    pub fn announce(&self, is_for_all: bool) {
-        self.assignments.advance(&self.store.read(), |index, concerned| {
-            self.sessions.announce(index, if is_for_all { AffectedNodes::All } else { concerned });
-        });
+    /// Brings the node assignments up to date with the store, and wakes the sessions of the nodes whose own
+    /// part has changed. Changes for all nodes wait for [`super::sessions::Sessions::broadcast`].
+    pub async fn announce(&self) {
+        let manager = self.clone();
+        let advance = move || {
+            let Manager { assignments, store, sessions, .. } = &manager;
+            assignments.advance(&store.read(), |index, affected| sessions.announce(index, &affected));
+        };
+        if let Err(error) = gantry_task::spawn_blocking(advance).await {
+            tracing::error!(%error, "failed to update the nodes' assignments");
+        }
     }
 
     /// Updates a node in the store, retrying on conflicts. `change` returns false to skip the write.
@@ -231,8 +233,7 @@ impl Manager {
 /// The state already sent to a node in its session.
 #[derive(Default)]
 struct SentState {
-    revision: Option<Revision>,
-    assignment: Option<Assignment>,
+    assignment: SentAssignment,
     managers: Vec<KnownManager>,
     role: String,
     tls_info: TlsInfo,
@@ -243,24 +244,6 @@ struct SentState {
 }
 
 impl SentState {
-    /// Adds assignment changes to `message` and returns whether there were any.
-    fn take_assignment(&mut self, message: &mut SessionMessage, new: Assignment) -> bool {
-        let change = self.assignment.as_ref().map(|old| AssignmentChange::between(old, &new));
-        let news = change.as_ref().is_none_or(|change| !change.is_empty());
-        match change {
-            Some(change) if news => message.changes = json_of(&change),
-            Some(_) => {}
-            None => message.assignment = json_of(&new),
-        }
-        // Track later messages too: a node that receives two in a row applies only the second and waits for
-        // its index.
-        if news && new.tasks.iter().any(|task| stops_serving(task)) {
-            self.stops.push(message.index);
-        }
-        self.assignment = Some(new);
-        news
-    }
-
     /// Adds the manager list and node role to `message` and returns whether either changed.
     fn take_managers_and_role(
         &mut self,
@@ -302,12 +285,13 @@ impl SentState {
 /// JSON.
 fn json_of(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_else(|error| {
-        tracing::error!(%error, "failed to encode an assignment");
+        tracing::error!(%error, "failed to encode a message for a node");
         Vec::new()
     })
 }
 
 /// The task that serves one session.
+#[derive(Clone)]
 struct SessionTask {
     manager: Manager,
     node: NodeId,
@@ -321,46 +305,54 @@ struct SessionTask {
 impl SessionTask {
     /// Sends the node its assignment whenever it changes, until the session ends.
     async fn run(self) {
-        let Self { manager, node, session, sender, end, notify, .. } = &self;
-        let mut settled = manager.sessions.settled();
-        let mut told = SentState::default();
-        let mut for_others = Some(sender.clone());
+        self.end.run_until_cancelled(self.serve()).await;
+        self.manager.sessions.close(&self.node, &self.session);
+    }
+
+    async fn serve(&self) -> Option<()> {
+        let Self { manager, node, session, sender, notify, .. } = self;
+        let (mut settled, mut sequence) = (manager.sessions.settled(), 0);
+        // The first update may have to encode the shared state and to build large networks.
+        let (this, turn) = (self.clone(), manager.dispatch_lock.lock().await);
+        let first = gantry_task::spawn_blocking(move || {
+            let mut told = SentState::default();
+            Some((this.next_update(&mut told, 0)?, told))
+        });
+        let (mut next, mut told) = first.await.ok()??;
+        drop(turn);
         loop {
-            // Build one session's message at a time and yield in between. Otherwise a cluster-wide change
-            // would delay heartbeats and store traffic by seconds. Updates that arrive while waiting are
-            // coalesced.
-            let turn = manager.dispatch_lock.lock().await;
-            let reached = *settled.borrow_and_update();
-            let Some(message) = self.next_message(&mut told, reached) else { break };
-            tokio::task::yield_now().await;
-            drop(turn);
-            if let Some(message) = message {
-                let delivered = tokio::select! {
-                    delivered = sender.send(Ok(message)) => delivered.is_ok(),
-                    () = end.cancelled() => false,
-                };
-                if !delivered {
-                    break;
+            if let Some((update, last)) = next {
+                let is_first = sequence == 0;
+                for message in update.into_messages(last, &mut sequence) {
+                    sender.send(Ok(message)).await.ok()?;
                 }
-                if let Some(sender) = for_others.take() {
-                    manager.sessions.greeted(node, session, sender);
+                if is_first {
+                    manager.sessions.greeted(node, session, sender.clone());
                 }
             }
             tokio::select! {
                 () = notify.notified() => {}
                 () = wait_for_index(&mut settled, told.stops.first()) => {}
-                () = end.cancelled() => break,
-                () = sender.closed() => break,
+                () = sender.closed() => return None,
             }
+            // Build one session's update at a time and yield in between. Otherwise a cluster-wide change
+            // would delay heartbeats and store traffic by seconds. Changes that arrive while waiting are
+            // coalesced.
+            let _turn = manager.dispatch_lock.lock().await;
+            let reached = *settled.borrow_and_update();
+            next = self.next_update(&mut told, reached)?;
+            tokio::task::yield_now().await;
         }
-        manager.sessions.close(node, session);
     }
 
-    /// Builds the next session message for the node. If there is nothing new to send, returns `Some(None)`.
-    /// If the node was removed or this manager is no longer the leader, returns `None`.
-    fn next_message(&self, told: &mut SentState, settled: u64) -> Option<Option<SessionMessage>> {
+    /// Builds the next update for the node, and the message that ends it. If there is nothing new to send,
+    /// returns `Some(None)`. If the session has to end, returns `None`.
+    fn next_update(&self, told: &mut SentState, settled: u64) -> Option<Option<(Update, SessionMessage)>> {
         let manager = &self.manager;
-        let (state, assignment) = manager.assignments.for_node(&self.node, told.revision.as_ref())?;
+        let update = manager.assignments.update(&self.node, &mut told.assignment);
+        let (state, update) = update
+            .inspect_err(|error| tracing::error!(%error, node = %self.node, "failed to encode an assignment"))
+            .ok()??;
         let object = state.node(&self.node)?;
         let mut message = SessionMessage {
             session_id: self.session.clone(),
@@ -368,10 +360,11 @@ impl SessionTask {
             index: state.index(),
             ..SessionMessage::default()
         };
-        let mut news = false;
-        if let Some((revision, new)) = assignment {
-            told.revision = Some(revision);
-            news = told.take_assignment(&mut message, new);
+        let mut news = !update.is_empty();
+        // Track later updates too: a node that receives two in a row applies only the second and waits for
+        // its index.
+        if news && told.assignment.has_stopping_task() {
+            told.stops.push(message.index);
         }
         manager.sessions.looked(&self.node, &self.session, message.index, news);
         let members = manager.store.members().into_iter();
@@ -380,7 +373,7 @@ impl SessionTask {
         news |= told.take_managers_and_role(&mut message, managers, object.spec.role.as_str());
         news |= told.take_tls_info(&mut message, &state.cluster()?.cluster.tls_info);
         news |= told.take_settled(&mut message, settled);
-        Some(news.then_some(message))
+        Some(news.then_some((update, message)))
     }
 }
 
@@ -413,7 +406,7 @@ impl Dispatcher for DispatcherService {
         let (sender, stream) = mpsc::channel(BACKLOG);
         let end = self.manager.stopped().child_token();
         // The first message must be at least as recent as the state just confirmed.
-        self.manager.announce(false);
+        self.manager.announce().await;
         let notify = self.manager.sessions.open(subject.node_id.clone(), session.clone(), end.clone());
         tracing::debug!(node = %subject.node_id, "an agent opened a session");
         let manager = self.manager.clone();

@@ -4,7 +4,7 @@ use crate::executor::LogMessage;
 use crate::proto::SessionMessage;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::load::ServiceLoad;
-use gantry_planner::AffectedNodes;
+use gantry_planner::Affected;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -47,6 +47,8 @@ struct Inner {
     loads: HashMap<NodeId, (Timestamp, Vec<ServiceLoad>)>,
     /// Index of the last state announced to the sessions.
     announced: u64,
+    /// If a change for all nodes waits for a broadcast, the index that was announced before it.
+    before_broadcast: Option<u64>,
     /// Nodes that have not yet applied all network changes up to the store index `announced`. Each entry
     /// holds the index that the node has reached, so the slowest node sorts first.
     progress: BTreeSet<(u64, NodeId)>,
@@ -113,6 +115,18 @@ impl Inner {
         }
     }
 
+    /// Wakes a node's session for the changes since the store index `before`.
+    fn wake(&mut self, node: &NodeId, before: u64) {
+        let announced = self.announced;
+        self.advance(node, |progress| {
+            progress.concerned = announced;
+            progress.notified = Some(progress.notified.map_or(before, |index| index.min(before)));
+        });
+        if let Some(session) = self.sessions.get(node) {
+            session.notify.notify_one();
+        }
+    }
+
     fn has_session(&self, node: &NodeId, id: &str) -> bool {
         self.sessions.get(node).is_some_and(|session| session.id == id)
     }
@@ -171,24 +185,37 @@ impl Sessions {
         }
     }
 
-    /// Announces that the store has reached `index`, and wakes the sessions of the nodes in `concerned`.
-    /// Nodes that are not in `concerned` count as already up to date.
-    pub fn announce(&self, index: u64, concerned: AffectedNodes) {
+    /// Announces that the store has reached `index`, and wakes the sessions of the nodes whose own part has
+    /// changed. The others count as up to date, unless a change for all nodes waits for [`Self::broadcast`].
+    pub fn announce(&self, index: u64, affected: &Affected) {
         let mut inner = self.lock();
         let before = std::mem::replace(&mut inner.announced, index);
-        let nodes = match concerned {
-            AffectedNodes::All => inner.sessions.keys().cloned().collect(),
-            AffectedNodes::Nodes(nodes) => nodes,
-        };
-        for node in &nodes {
-            inner.advance(node, |progress| {
-                (progress.concerned, progress.notified) = (index, progress.notified.or(Some(before)))
-            });
-            if let Some(session) = inner.sessions.get(node) {
-                session.notify.notify_one();
-            }
+        if affected.is_shared {
+            inner.before_broadcast.get_or_insert(before);
         }
+        affected.nodes.iter().for_each(|node| inner.wake(node, before));
         self.publish(&inner);
+    }
+
+    /// Asks for a broadcast because of a change outside the store.
+    pub fn request_broadcast(&self) {
+        let inner = &mut *self.lock();
+        inner.before_broadcast.get_or_insert(inner.announced);
+    }
+
+    /// Returns whether a change for all nodes waits for [`Self::broadcast`].
+    pub fn needs_broadcast(&self) -> bool {
+        self.lock().before_broadcast.is_some()
+    }
+
+    /// Wakes all sessions if a change for all nodes is waiting, and returns how many that were.
+    pub fn broadcast(&self) -> usize {
+        let mut inner = self.lock();
+        let Some(before) = inner.before_broadcast.take() else { return 0 };
+        let nodes = Vec::from_iter(inner.sessions.keys().cloned());
+        nodes.iter().for_each(|node| inner.wake(node, before));
+        self.publish(&inner);
+        nodes.len()
     }
 
     /// Records that a session has checked the state at store index `index` for updates. `news` is true if the
@@ -221,6 +248,7 @@ impl Sessions {
 
     fn publish(&self, inner: &Inner) {
         let all = inner.progress.first().map_or(inner.announced, |(index, _)| *index);
+        let all = inner.before_broadcast.map_or(all, |index| index.min(all));
         self.settled.send_if_modified(|settled| std::mem::replace(settled, all) != all);
     }
 
@@ -260,6 +288,7 @@ impl Sessions {
         inner.readers.clear();
         inner.specified.clear();
         inner.leads_from = None;
+        inner.before_broadcast = None;
     }
 
     /// Records the store index at which this manager began leading. This leader has seen every change to a
@@ -427,13 +456,13 @@ mod tests {
             sessions.open(node(name), "s".into(), CancellationToken::new());
         }
         let settled = sessions.settled();
-        let only = |name| AffectedNodes::Nodes(BTreeSet::from([node(name)]));
-        sessions.announce(5, AffectedNodes::All);
+        let only = |name| Affected { nodes: [node(name)].into(), is_shared: false };
+        sessions.announce(5, &Affected::default());
         sessions.looked(&node("n1"), "s", 5, true);
         sessions.looked(&node("n2"), "s", 5, false);
         assert_eq!(*settled.borrow(), 0, "the first node has not done anything yet");
-        sessions.announce(7, only("n1"));
-        sessions.announce(8, only("n1"));
+        sessions.announce(7, &only("n1"));
+        sessions.announce(8, &only("n1"));
         sessions.looked(&node("n1"), "s", 7, true);
         sessions.applied(&node("n1"), "s", 5);
         assert_eq!(*settled.borrow(), 5);
@@ -441,10 +470,18 @@ mod tests {
         assert_eq!(*settled.borrow(), 7, "what came after its last look may concern it");
         sessions.looked(&node("n1"), "s", 8, false);
         assert_eq!(*settled.borrow(), 8, "the second node was not concerned, so nobody has to look at it");
-        sessions.announce(9, only("n2"));
+        sessions.announce(9, &only("n2"));
         assert_eq!(*settled.borrow(), 8);
         sessions.looked(&node("n2"), "s", 9, true);
         sessions.close(&node("n2"), "s");
         assert_eq!(*settled.borrow(), 9, "who is not there is not waited for");
+
+        sessions.announce(10, &Affected { is_shared: true, ..Affected::default() });
+        sessions.announce(11, &only("n2"));
+        assert_eq!(*settled.borrow(), 9, "the first node has not been woken for the shared change");
+        assert_eq!((sessions.broadcast(), sessions.broadcast(), *settled.borrow()), (1, 0, 9));
+        sessions.looked(&node("n1"), "s", 11, true);
+        sessions.applied(&node("n1"), "s", 11);
+        assert_eq!(*settled.borrow(), 11);
     }
 }

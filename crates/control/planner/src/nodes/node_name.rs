@@ -29,7 +29,6 @@ pub fn choose(state: &State, node: &Node, hostname: &str) -> String {
 /// Returns the node other than `own` that has this name. Constraints ignore case, so this does too. A node
 /// that has left holds no name, so that its machine can join again.
 pub(crate) fn holder<'s>(state: &'s State, own: &NodeId, name: &str) -> Option<&'s Node> {
-    let mut others =
-        state.nodes().iter().map(AsRef::as_ref).filter(|it: &&Node| it.id != *own && !it.status.left);
-    others.find(|it| it.description.hostname.eq_ignore_ascii_case(name))
+    let named = state.indexes.node_names.get(name).iter().filter_map(|id| state.node(id));
+    named.map(AsRef::as_ref).find(|it: &&Node| it.id != *own && !it.status.left)
 }

@@ -41,8 +41,8 @@ pub fn lacks_ingress_address(state: &State, service: &Service, task: &Task) -> b
 
 /// Assigns the lowest free index to each node that has none. The index determines the node's mesh addresses.
 pub fn number_nodes(draft: &mut Draft<'_>) {
-    let mut new: Vec<NodeId> =
-        draft.state.nodes().iter().filter(|node| node.index == 0).map(|node| node.id.clone()).collect();
+    let new = draft.state.nodes.listed(Some(&draft.state.indexes.unnumbered_nodes));
+    let mut new: Vec<NodeId> = new.map(|node| node.id.clone()).collect();
     if new.is_empty() {
         return;
     }

@@ -6,12 +6,13 @@ use crate::ids::Ids;
 use crate::index::TaskGroup;
 use crate::job;
 use crate::maintenance::WindowReconciler;
+use crate::object::ClusterNetwork;
 use crate::orchestrator::{mark_orphans, open_gates, orchestrate, reap_attachments, reap_removed_service};
 use crate::prefetch_gate::{Gate, Prefetched};
 use crate::resource::Resources;
 use crate::scheduler::schedule;
 use crate::state::State;
-use crate::table::{Keyed, Table};
+use crate::table::{Changed, Keyed, Table};
 use crate::{cluster_volume, volume, volume_move, volume_standby};
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::job::is_job;
@@ -53,8 +54,9 @@ struct IdleResult {
 struct PlanCache {
     groups: Table<TaskGroup>,
     nodes: Table<Node>,
+    networks: Table<ClusterNetwork>,
     resources: Resources,
-    networks_touched: u64,
+    cluster_touched: u64,
     /// Services that the next pass must visit again. Each service is either blocked or was changed by a plan
     /// that may have been rejected.
     unfinished: BTreeSet<ServiceId>,
@@ -153,7 +155,7 @@ impl Planner {
         let memory = self.memory.get_or_insert_with(|| PlanCache::from_state(base));
         let mut due = memory.due(draft);
         let has_recovered = !base.resources.changes(&memory.resources, DisasterRecovery::KIND).is_empty();
-        if is_new || has_recovered || draft.state.indexes.networks_touched != memory.networks_touched {
+        if is_new || has_recovered || draft.state.indexes.cluster_touched != memory.cluster_touched {
             due.extend(memory.begin_anew(&draft.state));
         }
         due.extend(memory.portion(draft.now.timestamp()));
@@ -174,8 +176,9 @@ impl Planner {
         }
         memory.groups = base.indexes.by_service.clone();
         memory.nodes = base.nodes.clone();
+        memory.networks = base.networks.clone();
         memory.resources = base.resources.clone();
-        memory.networks_touched = base.indexes.networks_touched;
+        memory.cluster_touched = base.indexes.cluster_touched;
         let services_wake = memory.wakes.queue.first().map(|(at, _)| *at);
         let goes_on = (!memory.unseen.is_empty()).then(|| draft.now.timestamp());
         for at in [others_wake, services_wake, goes_on].into_iter().flatten() {
@@ -196,8 +199,9 @@ impl PlanCache {
         Self {
             groups: base.indexes.by_service.clone(),
             nodes: base.nodes.clone(),
+            networks: base.networks.clone(),
             resources: base.resources.clone(),
-            networks_touched: base.indexes.networks_touched,
+            cluster_touched: base.indexes.cluster_touched,
             unfinished: BTreeSet::new(),
             wakes: Wakes::default(),
             unseen: Vec::new(),
@@ -243,33 +247,44 @@ impl PlanCache {
             let keys = [old, new].into_iter().flatten();
             due.extend(keys.filter_map(|group| ServiceId::parse(group.key()).ok()));
         });
-        let mut nodes: Vec<&NodeId> = Vec::new();
-        state.nodes.differences(&self.nodes, &mut |_, old, new| {
-            nodes.extend([old, new].into_iter().flatten().map(|node| &node.id));
+        state.networks.differences(&self.networks, &mut |_, old, new| {
+            let users =
+                [old, new].into_iter().flatten().flat_map(|it| state.services_of_network(&it.network));
+            due.extend(users.map(|service| service.id.clone()));
         });
-        if !nodes.is_empty() {
-            due.extend(everywhere(state));
+        // For each node, whether more has changed than where volumes are.
+        let mut nodes: BTreeMap<&NodeId, bool> = BTreeMap::new();
+        for Changed { before, now } in state.nodes.changes(&self.nodes) {
+            let is_changed = before.map(|it| without_inventory(it)) != now.map(|it| without_inventory(it));
+            nodes.extend(now.or(before).map(|node| (&node.id, is_changed)));
+        }
+        if nodes.values().any(|is_changed| *is_changed) {
+            due.extend(state.services.listed(Some(&state.indexes.global)).map(|service| service.id.clone()));
             due.extend(state.open_runs().map(|run| run.job_id.clone()));
         }
         // A user may have rebound a volume to another node, or to its node's current data.
         let volumes = state.resources.changes(&self.resources, Volume::KIND);
-        let volumes = volumes.into_iter().flat_map(|change| [change.before, change.now]).flatten();
-        nodes.extend(volumes.filter_map(|stored| Some(&stored.typed::<Volume>().ok()?.spec.node_id)));
-        nodes.sort_unstable();
-        nodes.dedup();
-        for task in nodes.into_iter().flat_map(|node| state.tasks_of_node(node)) {
-            if !task.is_attachment() && !due.contains(&task.service_id) {
-                due.insert(task.service_id.clone());
+        for stored in volumes.into_iter().flat_map(|change| [change.before, change.now]).flatten() {
+            if let Ok(volume) = stored.typed::<Volume>() {
+                nodes.entry(&volume.spec.node_id).or_default();
+            }
+        }
+        for (node, is_changed) in nodes {
+            // The volumes of a task without a slot, as in a global service, have no records.
+            for task in state.tasks_of_node(node).filter(|task| is_changed || task.slot != 0) {
+                if !task.is_attachment() && !due.contains(&task.service_id) {
+                    due.insert(task.service_id.clone());
+                }
             }
         }
         due
     }
 }
 
-/// Returns the global services and global jobs.
-fn everywhere(state: &State) -> impl Iterator<Item = ServiceId> {
-    let services = state.persistent_services().filter(|service| service.spec.mode.is_by_node());
-    services.map(|service| service.id.clone())
+/// Returns a node without its report of volumes and claims.
+fn without_inventory(node: &Node) -> Node {
+    let Node { version, updated_at, volumes, volume_sizes, claims, .. } = Node::default();
+    Node { version, updated_at, volumes, volume_sizes, claims, ..node.clone() }
 }
 
 fn one_service(draft: &mut Draft<'_>, id: &ServiceId) {

@@ -21,10 +21,7 @@ use std::sync::Arc;
 ///
 /// Fails if no service matches or the prefix is ambiguous.
 pub fn service(state: &State, name: &str) -> Result<Arc<Service>, ValidationError> {
-    if let Some(service) = state.service_named(name).filter(|_| !state.services().contains(name)) {
-        return Ok(Arc::clone(service));
-    }
-    find("service", state.services(), name, |_| false)
+    find("service", state.services(), name, state.service_named(name))
 }
 
 /// Finds a job and returns its service and settings.
@@ -72,7 +69,9 @@ pub fn run(state: &State, job: &Service, number: Option<u64>) -> Result<Arc<Run>
 ///
 /// Fails if no node or more than one matches.
 pub fn node(state: &State, name: &str) -> Result<Arc<Node>, ValidationError> {
-    find("node", state.nodes(), name, |node| node.spec.name == name || node.description.hostname == name)
+    let named =
+        state.nodes().iter().filter(|node| node.spec.name == name || node.description.hostname == name);
+    find("node", state.nodes(), name, named)
 }
 
 /// Finds a cluster network by ID, name or ID prefix.
@@ -81,7 +80,7 @@ pub fn node(state: &State, name: &str) -> Result<Arc<Node>, ValidationError> {
 ///
 /// Fails if no network or more than one matches.
 pub fn network(state: &State, name: &str) -> Result<Arc<ClusterNetwork>, ValidationError> {
-    find("network", state.networks(), name, |network| network.network.spec.name == name)
+    find("network", state.networks(), name, state.network_named(name))
 }
 
 /// Finds a secret by ID, name or ID prefix.
@@ -90,7 +89,7 @@ pub fn network(state: &State, name: &str) -> Result<Arc<ClusterNetwork>, Validat
 ///
 /// Fails if no secret or more than one matches.
 pub fn secret(state: &State, name: &str) -> Result<Arc<Secret>, ValidationError> {
-    find("secret", state.secrets(), name, |secret| secret.spec.name == name)
+    find("secret", state.secrets(), name, state.secret_named(name))
 }
 
 /// Finds a config by ID, name or ID prefix.
@@ -99,7 +98,7 @@ pub fn secret(state: &State, name: &str) -> Result<Arc<Secret>, ValidationError>
 ///
 /// Fails if no config or more than one matches.
 pub fn config(state: &State, name: &str) -> Result<Arc<Config>, ValidationError> {
-    find("config", state.configs(), name, |config| config.spec.name == name)
+    find("config", state.configs(), name, state.config_named(name))
 }
 
 /// Finds a network by exact ID or name.
@@ -122,7 +121,12 @@ pub fn referenced_secret<'s>(
     reference: &SecretReference,
 ) -> Result<&'s Arc<Secret>, ValidationError> {
     let SecretReference { secret_id: id, secret_name: name, .. } = reference;
-    referenced("secret", state.secrets(), id.as_str(), name, |secret| &secret.spec.name)
+    let (found, asked) = if id.is_empty() {
+        (state.secret_named(name), name.as_str())
+    } else {
+        (state.secret(id), id.as_str())
+    };
+    found.ok_or_else(|| ValidationError::Spec(format!("secret not found: {asked}")))
 }
 
 /// Resolves a config reference by ID, or by name if it has no ID.
@@ -135,22 +139,12 @@ pub fn referenced_config<'s>(
     reference: &ConfigReference,
 ) -> Result<&'s Arc<Config>, ValidationError> {
     let ConfigReference { config_id: id, config_name: name, .. } = reference;
-    referenced("config", state.configs(), id.as_str(), name, |config| &config.spec.name)
-}
-
-fn referenced<'s, T: Keyed>(
-    kind: &str,
-    table: &'s Table<T>,
-    id: &str,
-    name: &str,
-    name_of: fn(&T) -> &String,
-) -> Result<&'s Arc<T>, ValidationError> {
     let (found, asked) = if id.is_empty() {
-        (table.iter().find(|object| name_of(object) == name), name)
+        (state.config_named(name), name.as_str())
     } else {
-        (table.get(id), id)
+        (state.config(id), id.as_str())
     };
-    found.ok_or_else(|| ValidationError::Spec(format!("{kind} not found: {asked}")))
+    found.ok_or_else(|| ValidationError::Spec(format!("config not found: {asked}")))
 }
 
 /// Finds a task by ID, container name or ID prefix.
@@ -163,15 +157,16 @@ pub fn task(state: &State, name: &str) -> Result<Arc<Task>, ValidationError> {
     let id = name.rsplit_once('.').map_or(name, |(_, id)| id);
     match state.tasks().get(id) {
         Some(task) if id == name || task.container_name() == name => Ok(Arc::clone(task)),
-        _ => find("task", state.tasks(), name, |_| false),
+        _ => find("task", state.tasks(), name, None),
     }
 }
 
-fn find<T: Keyed>(
+/// Finds an object by ID, else among the objects that are `named` so, else by ID prefix.
+fn find<'s, T: Keyed>(
     kind: &'static str,
-    table: &Table<T>,
+    table: &'s Table<T>,
     name: &str,
-    is_named: impl Fn(&T) -> bool,
+    named: impl IntoIterator<Item = &'s Arc<T>>,
 ) -> Result<Arc<T>, ValidationError> {
     let not_found = || ValidationError::NotFound { kind, name: name.to_owned() };
     if name.is_empty() {
@@ -180,7 +175,7 @@ fn find<T: Keyed>(
     if let Some(object) = table.get(name) {
         return Ok(Arc::clone(object));
     }
-    let mut found: Vec<&Arc<T>> = table.iter().filter(|object| is_named(object)).collect();
+    let mut found = Vec::from_iter(named);
     if found.is_empty() {
         found = table.iter().filter(|object| object.key().starts_with(name)).collect();
     }

@@ -59,8 +59,3 @@ fn needed_by_releases(kind: &str, name: &str, users: &[User]) -> Option<String> 
         format!("{kind} '{name}' is needed for a rollback. To remove the {kind}, first remove the releases that refer to the {kind} by running `gantry resource rm release {releases}`")
     })
 }
-
-/// Returns whether a name is in use, ignoring case as DNS does.
-fn is_taken<'n>(name: &str, mut known: impl Iterator<Item = &'n String>) -> bool {
-    known.any(|known| known.eq_ignore_ascii_case(name))
-}

@@ -2,10 +2,12 @@
 
 mod accounts;
 mod names;
+mod service_sets;
 
 pub use accounts::Accounts;
 pub(crate) use accounts::yields;
 pub use names::Names;
+pub use service_sets::ServiceSets;
 
 use crate::number_set::NumberSet;
 use crate::object::ClusterNetwork;
@@ -14,15 +16,17 @@ use crate::resource::{StoredResource, Typed};
 use crate::settings::ServiceSettings;
 use crate::subnet::{AddressSet, address_of};
 use crate::table::{Handle, Keyed, Table, TableBuilder};
-use gantry_model::id::{NetworkId, NodeId, ServiceId};
+use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId};
 use gantry_model::job::{self, Run};
 use gantry_model::member::{Member, Reservation};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::Transport;
+use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::task::{Task, TaskState};
 use gantry_resources::Resource as _;
 use gantry_resources::application::LABEL_STACK;
+use gantry_resources::release::Release;
 use gantry_resources::reservation::Reservation as SchedulerReservation;
 use names::NamesBuilder;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,20 +63,6 @@ pub struct NodeTasks {
 }
 
 impl Keyed for NodeTasks {
-    fn key(&self) -> &str {
-        &self.key
-    }
-}
-
-/// The services that have the same stack label.
-#[derive(Debug, Clone, Default)]
-pub struct StackServices {
-    key: String,
-    /// Handles of the services.
-    pub services: NumberSet,
-}
-
-impl Keyed for StackServices {
     fn key(&self) -> &str {
         &self.key
     }
@@ -209,6 +199,22 @@ pub(crate) fn published(service: &Service) -> impl Iterator<Item = &PortConfig> 
     stable.chain(service.spec.ports()).chain(&service.endpoint.ports).filter(|port| port.published_port != 0)
 }
 
+/// Returns the IDs or names by which a service or its members refer to networks. A transient job has none,
+/// because it has no endpoints of its own.
+pub(crate) fn network_keys(service: &Service) -> Vec<&str> {
+    if job::is_transient(&service.spec) {
+        return Vec::new();
+    }
+    let targets = service.spec.task_template.networks.iter().chain(service.spec.networks.iter().flatten());
+    let of_members = service.members.iter().flat_map(|member| &member.addresses);
+    let mut keys = Vec::from_iter(
+        targets.map(|it| it.target.as_str()).chain(of_members.map(|it| it.network_id.as_str())),
+    );
+    keys.sort_unstable();
+    keys.dedup();
+    keys
+}
+
 /// Updates `set` after the object identified by `handle` changes from `old` to `new`. If the object now
 /// satisfies `belongs`, inserts `handle`. If the object no longer satisfies `belongs`, removes `handle`.
 fn move_between<T>(
@@ -264,11 +270,37 @@ pub struct Indexes {
     /// Unresponsive or removed nodes. Their tasks, if any, are eventually orphaned.
     pub silent: Arc<BTreeSet<NodeId>>,
     /// Services by name.
-    pub service_names: Names,
+    pub service_names: Names<ServiceId>,
+    /// Nodes by hostname.
+    pub node_names: Names<NodeId>,
+    /// Networks by name.
+    pub network_names: Names<NetworkId>,
+    /// Secrets by name.
+    pub secret_names: Names<SecretId>,
+    /// Configs by name.
+    pub config_names: Names<ConfigId>,
+    /// Secrets by the application that owns them.
+    pub application_secrets: Names<SecretId>,
+    /// Configs by the application that owns them.
+    pub application_configs: Names<ConfigId>,
+    /// The names of releases, by application.
+    pub releases: Names<String>,
+    /// Handles of the nodes that have no index yet.
+    pub unnumbered_nodes: NumberSet,
+    /// Handles of the networks that lack a VNI or a subnet.
+    pub unallocated_networks: NumberSet,
+    /// The handle of the ingress network. A restore may create one before it removes the other.
+    pub ingress_networks: NumberSet,
     /// Handles of all services except transient jobs.
     pub persistent: NumberSet,
     /// Services by their stack label.
-    pub by_stack: Table<StackServices>,
+    pub by_stack: ServiceSets,
+    /// Services other than transient jobs, by each of their [`network_keys`].
+    pub by_network: ServiceSets,
+    /// Handles of the global services and global jobs, except transient ones.
+    pub global: NumberSet,
+    /// Handles of the services that have members.
+    pub with_members: NumberSet,
     /// Parsed labels, by service handle. Services without any of these labels have no entry.
     pub settings: Radix<ServiceSettings>,
     /// Handles of the services whose labels do not parse.
@@ -276,7 +308,7 @@ pub struct Indexes {
     /// Handles of the services that have affinity or anti-affinity rules.
     pub with_affinity: NumberSet,
     /// Downstream jobs, by the name of the upstream job.
-    pub followers: Names,
+    pub followers: Names<ServiceId>,
     /// Handles of the unfinished runs.
     pub open_runs: NumberSet,
     /// Handles of the runs with a pending webhook notification.
@@ -289,10 +321,8 @@ pub struct Indexes {
     pub accounts: Accounts,
     /// Store index at which a node last changed.
     pub nodes_touched: u64,
-    /// Store index at which a network or the cluster last changed.
-    pub networks_touched: u64,
-    /// Store index at which a secret or a config last changed.
-    pub data_touched: u64,
+    /// Store index at which the cluster or its ingress network last changed.
+    pub cluster_touched: u64,
     /// Store index at which a resource last changed.
     pub resources_touched: u64,
 }
@@ -428,32 +458,26 @@ impl Indexes {
         self.service_uses(handle, old, new);
         // Comparing labels is not enough: the parsers also read the mode, constraints and resource limits.
         let is_same_spec = old.zip(new).is_some_and(|(old, new)| old.spec == new.spec);
-        if !is_same_spec && let Some(service) = new.or(old) {
-            self.service_labels(
-                handle,
-                &service.id,
-                new.and_then(|new| ServiceSettings::parse_shared(&new.spec)),
-            );
+        let Some(Service { id, .. }) = new.or(old) else { return };
+        if !is_same_spec {
+            self.service_labels(handle, id, new.and_then(|new| ServiceSettings::parse_shared(&new.spec)));
         }
-        if let Some(old) = old {
-            if new.is_none_or(|new| new.spec.name != old.spec.name) {
-                self.service_names.remove(&old.spec.name, &old.id);
-            }
-            self.touch_service(index, old.id.as_str());
-        }
-        if let Some(new) = new {
-            if old.is_none_or(|old| new.spec.name != old.spec.name) {
-                self.service_names.insert(&new.spec.name, &new.id);
-            }
-            self.touch_service(index, new.id.as_str());
-        }
+        self.service_names.update(id, old.map(|it| &*it.spec.name), new.map(|it| &*it.spec.name));
+        self.touch_service(index, id.as_str());
     }
 
-    /// Updates the indexes of persistent services, stacks, published ports, owners, virtual IPs and members
-    /// after a service changes.
+    /// Updates the indexes of persistent services, stacks, networks, published ports, owners, virtual IPs and
+    /// members after a service changes.
     fn service_uses(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         move_between(&mut self.persistent, handle, old, new, |service| !job::is_transient(&service.spec));
-        self.service_stack(handle, old, new);
+        move_between(&mut self.global, handle, old, new, |service| {
+            service.spec.mode.is_by_node() && !job::is_transient(&service.spec)
+        });
+        move_between(&mut self.with_members, handle, old, new, |service| !service.members.is_empty());
+        let stacks = [old, new].map(|service| service?.spec.labels.get(LABEL_STACK).map(String::as_str));
+        self.by_stack.update(handle, stacks[0].as_slice(), stacks[1].as_slice());
+        let networks = [old, new].map(|service| service.map(network_keys).unwrap_or_default());
+        self.by_network.update(handle, &networks[0], &networks[1]);
         self.service_ports(old, new);
         self.accounts.service(old, new);
         // Mark new addresses first, so a retained address is never temporarily free.
@@ -484,6 +508,15 @@ impl Indexes {
     /// Adds a resource to the indexes if `sign` is 1, or removes it if `sign` is -1.
     pub fn resource(&mut self, stored: &StoredResource, sign: i8) {
         self.accounts.resource(stored, sign);
+        if stored.raw.kind == Release::KIND {
+            let metadata = &stored.raw.metadata;
+            let application = metadata.labels.get(LABEL_STACK).map_or("", String::as_str);
+            self.releases.update(
+                &metadata.name,
+                (sign < 0).then_some(application),
+                (sign > 0).then_some(application),
+            );
+        }
         if stored.raw.kind == SchedulerReservation::KIND
             && let Ok(Typed { metadata, spec, .. }) = stored.typed::<SchedulerReservation>()
         {
@@ -510,26 +543,6 @@ impl Indexes {
         }
         for leader in new.into_iter().flat_map(ServiceSettings::dependencies) {
             self.followers.insert(&leader.job, id);
-        }
-    }
-
-    fn service_stack(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
-        let old = old.and_then(|service| service.spec.labels.get(LABEL_STACK));
-        let new = new.and_then(|service| service.spec.labels.get(LABEL_STACK));
-        if old == new {
-            return;
-        }
-        if let Some(name) = old
-            && let Some(stack) = self.by_stack.get_mut(name)
-        {
-            stack.services.remove(handle);
-            if stack.services.is_empty() {
-                self.by_stack.remove(name);
-            }
-        }
-        if let Some(name) = new {
-            let stack = self.by_stack.entry(name, |key| StackServices { key, ..StackServices::default() });
-            stack.services.insert(handle);
         }
     }
 
@@ -568,9 +581,30 @@ impl Indexes {
         }
     }
 
-    /// Updates the indexes after a change to a node; `None` means that it was removed.
-    pub fn node(&mut self, index: u64, id: &NodeId, new: Option<&Node>) {
+    /// Updates the indexes after a change to a secret.
+    pub fn secret(&mut self, old: Option<&Secret>, new: Option<&Secret>) {
+        let Some(Secret { id, .. }) = new.or(old) else { return };
+        self.secret_names.update(id, old.map(|it| &*it.spec.name), new.map(|it| &*it.spec.name));
+        let [old, new] = [old, new].map(|it| it?.application.as_deref());
+        self.application_secrets.update(id, old, new);
+    }
+
+    /// Updates the indexes after a change to a config.
+    pub fn config(&mut self, old: Option<&Config>, new: Option<&Config>) {
+        let Some(Config { id, .. }) = new.or(old) else { return };
+        self.config_names.update(id, old.map(|it| &*it.spec.name), new.map(|it| &*it.spec.name));
+        let [old, new] = [old, new].map(|it| it?.application.as_deref());
+        self.application_configs.update(id, old, new);
+    }
+
+    /// Updates the indexes after a change to a node.
+    pub fn node(&mut self, index: u64, handle: Handle, old: Option<&Node>, new: Option<&Node>) {
+        let Some(Node { id, .. }) = new.or(old) else { return };
         self.nodes_touched = index;
+        let names =
+            [old, new].map(|node| Some(node?.description.hostname.as_str()).filter(|it| !it.is_empty()));
+        self.node_names.update(id, names[0], names[1]);
+        move_between(&mut self.unnumbered_nodes, handle, old, new, |node| node.index == 0);
         let answers =
             new.is_some_and(|node| !matches!(node.status.state, NodeState::Down | NodeState::Disconnected));
         if answers == self.silent.contains(id) {
@@ -606,8 +640,21 @@ impl Indexes {
 
     /// Updates the indexes after a network changes. Task addresses need no update, because a network cannot
     /// be deleted or given a new subnet while tasks use the network.
-    pub fn network(&mut self, index: u64, old: Option<&ClusterNetwork>, new: Option<&ClusterNetwork>) {
-        self.networks_touched = index;
+    pub fn network(
+        &mut self,
+        index: u64,
+        handle: Handle,
+        old: Option<&ClusterNetwork>,
+        new: Option<&ClusterNetwork>,
+    ) {
+        let Some(ClusterNetwork { network, .. }) = new.or(old) else { return };
+        let names = [old, new].map(|it| Some(it?.network.spec.name.as_str()));
+        self.network_names.update(&network.id, names[0], names[1]);
+        move_between(&mut self.unallocated_networks, handle, old, new, |it| !it.is_allocated());
+        move_between(&mut self.ingress_networks, handle, old, new, |it| it.network.spec.ingress);
+        if network.spec.ingress {
+            self.cluster_touched = index;
+        }
         match new {
             None => {
                 if let Some(old) = old {
@@ -665,7 +712,7 @@ impl Indexes {
 #[derive(Default)]
 pub(crate) struct IndexesBuilder {
     groups: TableBuilder<TaskGroup>,
-    names: NamesBuilder,
+    names: NamesBuilder<ServiceId>,
     others: Indexes,
 }
 

@@ -18,6 +18,7 @@ use crate::subnet::AddressSet;
 use crate::table::{Handle, Table};
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
 use gantry_model::job::{JobRecord, Run, RunId};
+use gantry_model::network::Network;
 use gantry_model::node::{Node, NodeState};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service, Version};
@@ -28,6 +29,7 @@ use gantry_resources::Resource as _;
 use gantry_resources::recovery::DisasterRecovery;
 use gantry_resources::{RawResource, ResourceKey};
 use jiff::Timestamp;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// All objects of the cluster, with indexes.
@@ -112,12 +114,13 @@ impl State {
 
     /// Looks up a network by exact name.
     pub fn network_named(&self, name: &str) -> Option<&Arc<ClusterNetwork>> {
-        self.networks.iter().find(|network| network.network.spec.name == name)
+        let mut alike = self.indexes.network_names.get(name).iter().filter_map(|id| self.network(id));
+        alike.find(|network| network.network.spec.name == name)
     }
 
     /// Returns the routing mesh's ingress network.
     pub fn ingress_network(&self) -> Option<&Arc<ClusterNetwork>> {
-        self.networks.iter().find(|network| network.network.spec.ingress)
+        self.networks.at(self.indexes.ingress_networks.first()?)
     }
 
     /// Looks up a secret by ID.
@@ -128,6 +131,18 @@ impl State {
     /// Looks up a config by ID.
     pub fn config(&self, id: &ConfigId) -> Option<&Arc<Config>> {
         self.configs.get(id.as_str())
+    }
+
+    /// Looks up a secret by exact name.
+    pub fn secret_named(&self, name: &str) -> Option<&Arc<Secret>> {
+        let mut alike = self.indexes.secret_names.get(name).iter().filter_map(|id| self.secret(id));
+        alike.find(|secret| secret.spec.name == name)
+    }
+
+    /// Looks up a config by exact name.
+    pub fn config_named(&self, name: &str) -> Option<&Arc<Config>> {
+        let mut alike = self.indexes.config_names.get(name).iter().filter_map(|id| self.config(id));
+        alike.find(|config| config.spec.name == name)
     }
 
     /// Returns all nodes.
@@ -148,7 +163,14 @@ impl State {
 
     /// Returns the services and jobs in the stack `name`.
     pub(crate) fn services_of_stack(&self, name: &str) -> impl Iterator<Item = &Arc<Service>> {
-        self.services.listed(self.indexes.by_stack.get(name).map(|stack| &stack.services))
+        self.services.listed(self.indexes.by_stack.get(name))
+    }
+
+    /// Returns the services that refer to a network, or have a member on it, except transient jobs.
+    pub(crate) fn services_of_network(&self, network: &Network) -> Vec<&Arc<Service>> {
+        let sets = [network.id.as_str(), &network.spec.name].map(|key| self.indexes.by_network.get(key));
+        let handles = BTreeSet::from_iter(sets.into_iter().flatten().flat_map(NumberSet::iter));
+        handles.into_iter().filter_map(|handle| self.services.at(handle)).collect()
     }
 
     /// Returns a service's settings, which are empty if the service does not exist.
@@ -384,14 +406,12 @@ impl State {
                 ("network", name, holder.is_some_and(|other| other.network.id != new.network.id))
             }
             Object::Secret(new) => {
-                let taken =
-                    self.secrets.iter().any(|other| other.spec.name == new.spec.name && other.id != new.id);
-                ("secret", &new.spec.name, taken)
+                let holder = self.secret_named(&new.spec.name);
+                ("secret", &new.spec.name, holder.is_some_and(|other| other.id != new.id))
             }
             Object::Config(new) => {
-                let taken =
-                    self.configs.iter().any(|other| other.spec.name == new.spec.name && other.id != new.id);
-                ("config", &new.spec.name, taken)
+                let holder = self.config_named(&new.spec.name);
+                ("config", &new.spec.name, holder.is_some_and(|other| other.id != new.id))
             }
             Object::Cluster(_)
             | Object::Node(_)
@@ -514,26 +534,27 @@ impl State {
     pub(crate) fn insert(&mut self, index: u64, object: Object) {
         match object {
             Object::Cluster(record) => {
-                self.indexes.networks_touched = index;
+                self.indexes.cluster_touched = index;
                 self.cluster = Some(Arc::new(*record));
             }
             Object::Node(node) => {
-                self.indexes.node(index, &node.id, Some(&node));
-                self.nodes.insert(Arc::new(*node));
+                let node = Arc::new(*node);
+                let (handle, old) = self.nodes.put(Arc::clone(&node));
+                self.indexes.node(index, handle, old.as_deref(), Some(&node));
             }
             Object::Service(service) => self.put_service(index, Arc::new(*service)),
             Object::Task(task) => self.put_task(index, *task),
             Object::Network(network) => {
                 let network = Arc::new(*network);
-                let old = self.networks.insert(Arc::clone(&network));
-                self.indexes.network(index, old.as_deref(), Some(&network));
+                let (handle, old) = self.networks.put(Arc::clone(&network));
+                self.indexes.network(index, handle, old.as_deref(), Some(&network));
             }
             Object::Secret(secret) => {
-                self.indexes.data_touched = index;
+                self.indexes.secret(self.secrets.get(secret.id.as_str()).map(Arc::as_ref), Some(&secret));
                 self.secrets.insert(Arc::new(*secret));
             }
             Object::Config(config) => {
-                self.indexes.data_touched = index;
+                self.indexes.config(self.configs.get(config.id.as_str()).map(Arc::as_ref), Some(&config));
                 self.configs.insert(Arc::new(*config));
             }
             Object::Resource(resource) => self.put_resource(index, *resource),
@@ -608,8 +629,9 @@ impl State {
         match object {
             ObjectRef::Cluster => self.cluster = None,
             ObjectRef::Node(id) => {
-                self.nodes.remove(id.as_str());
-                self.indexes.node(index, id, None);
+                if let Some((handle, old)) = self.nodes.take(id.as_str()) {
+                    self.indexes.node(index, handle, Some(&old), None);
+                }
             }
             ObjectRef::Service(id) => {
                 if let Some((handle, old)) = self.services.take(id.as_str()) {
@@ -625,17 +647,12 @@ impl State {
                 }
             }
             ObjectRef::Network(id) => {
-                let old = self.networks.remove(id.as_str());
-                self.indexes.network(index, old.as_deref(), None);
+                if let Some((handle, old)) = self.networks.take(id.as_str()) {
+                    self.indexes.network(index, handle, Some(&old), None);
+                }
             }
-            ObjectRef::Secret(id) => {
-                self.indexes.data_touched = index;
-                self.secrets.remove(id.as_str());
-            }
-            ObjectRef::Config(id) => {
-                self.indexes.data_touched = index;
-                self.configs.remove(id.as_str());
-            }
+            ObjectRef::Secret(id) => self.indexes.secret(self.secrets.remove(id.as_str()).as_deref(), None),
+            ObjectRef::Config(id) => self.indexes.config(self.configs.remove(id.as_str()).as_deref(), None),
             ObjectRef::Resource(key) => self.remove_resource(index, key),
             ObjectRef::Rbac(key) => drop(self.rbac.remove(key)),
             ObjectRef::Revocation(id) => drop(self.revocations.remove(id.as_str())),

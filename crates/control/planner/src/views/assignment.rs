@@ -1,11 +1,15 @@
-//! Node assignments: a node's tasks, along with the secrets, configs and networks that they use.
+//! Node assignments: a node's tasks, along with the secrets, configs and networks that they use,
+//! and the state that all nodes share.
 
+mod dependencies;
+mod diff;
 mod http_ingress;
 mod member;
 mod mesh;
 mod network;
 mod per_node;
 mod rbac;
+mod shared;
 mod traffic;
 mod volume_moves;
 
@@ -13,19 +17,19 @@ pub use crate::status::serves;
 pub use http_ingress::{ingress_config, is_ingress_node};
 pub use mesh::MESH_VNI;
 pub use rbac::RbacRecords;
+pub use shared::{Audience, SharedState};
 
-use crate::allocator::is_of_node;
 use crate::cluster_volume;
 use crate::state::State;
 use crate::table::Keyed;
+use dependencies::{Dependencies, Input};
+use diff::Diff;
 use gantry_model::cluster_volume::CsiOperation;
-use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
-use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, TaskId};
-use gantry_model::ingress_config::IngressConfig;
+use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::id::{NetworkId, NodeId, TaskId};
 use gantry_model::network::Network;
-use gantry_model::overlay::{IngressState, OverlayNetwork, OverlayState};
+use gantry_model::overlay::{OverlayNetwork, OverlayState};
 use gantry_model::secret::{Config, Secret};
-use gantry_model::service::Version;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::volume_move::MoveAssignment;
@@ -33,6 +37,7 @@ use gantry_model::volume_standby::StandbyAssignment;
 use network::data_address;
 use per_node::PerNode;
 use serde::{Deserialize, Serialize};
+use shared::SharedStates;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -43,24 +48,17 @@ pub struct Assignment {
     /// The node's tasks. Terminated tasks are included while they remain in the task history, because the
     /// agent removes every container whose task is not listed.
     pub tasks: Vec<Shared<Task>>,
-    /// Secrets used by non-terminal tasks, plus the certificates on an ingress node.
+    /// Secrets used by non-terminal tasks.
     pub secrets: Vec<Shared<Secret>>,
-    /// Configs used by non-terminal tasks, plus ACME challenge responses.
+    /// Configs used by non-terminal tasks.
     pub configs: Vec<Shared<Config>>,
-    /// Overlay network state, or `None` until the node's address is known.
-    pub overlay: Option<OverlayState>,
+    /// [`Self::overlay`] without the routing mesh, which is in [`Self::shared`].
+    pub own_overlay: Option<OverlayState>,
     /// Node-local networks that the node creates for its tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<Network>,
-    /// Services that the node's reverse proxy routes to.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub http_ingress: Vec<Shared<HttpIngressService>>,
-    /// The ingress configuration. It travels with the services, so that no route is served without it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ingress_config: Option<Shared<IngressConfig>>,
-    /// Access control records.
-    #[serde(skip_serializing_if = "RbacRecords::is_empty")]
-    pub rbac: RbacRecords,
+    /// What other nodes get too.
+    pub shared: Shared<SharedState>,
     /// Volume moves in which the node is the source or target.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_moves: Vec<MoveAssignment>,
@@ -73,6 +71,11 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Returns the overlay network state, or `None` until the node's address is known.
+    pub fn overlay(&self) -> Option<OverlayState> {
+        Some(OverlayState { ingress: Some(self.shared.mesh.clone()), ..self.own_overlay.clone()? })
+    }
+
     /// Returns the IDs of all tasks that may have a container on the node.
     pub fn task_ids(&self) -> impl Iterator<Item = TaskId> + '_ {
         self.tasks.iter().map(|task| task.id.clone())
@@ -86,81 +89,48 @@ pub fn assignment(state: &State, node: &NodeId) -> Assignment {
 
 /// Returns the HTTP ingress services that are sent to every reverse proxy.
 pub fn http_ingress_services(state: &State) -> Vec<Shared<HttpIngressService>> {
-    http_ingress::whole(state).into_values().collect()
+    http_ingress::whole(state)
 }
 
 /// Incremental builder of assignments for many nodes.
 ///
-/// Shared parts are built once and updated from state diffs. For most changes, the affected nodes are
-/// identified without building any assignment.
+/// [`Assigner::advance`] reads only the objects that have changed, updates the shared parts, and finds the
+/// affected nodes without building any assignment.
 #[derive(Debug)]
 pub struct Assigner {
     state: Arc<State>,
-    networks: HashMap<NetworkId, SharedNetwork>,
-    ingress: Shared<IngressState>,
-    ingress_revision: u64,
-    http_ingress: http_ingress::HttpIngressServices,
-    ingress_config: Option<Shared<IngressConfig>>,
-    http_ingress_revision: u64,
-    rbac: RbacRecords,
+    shared: SharedStates,
+    /// The overlay networks that an assignment has needed.
+    networks: HashMap<NetworkId, Option<Shared<OverlayNetwork>>>,
     volume_moves: PerNode<MoveAssignment>,
     standbys: PerNode<StandbyAssignment>,
     csi_operations: PerNode<CsiOperation>,
-    /// Networks used by each node's tasks, with the log index at which those tasks last changed.
-    joined: HashMap<NodeId, (u64, BTreeSet<NetworkId>)>,
-    revisions: u64,
+    dependencies: Dependencies,
+    /// For each node, the log index at which its own part may have changed last.
+    revisions: HashMap<NodeId, u64>,
 }
 
-/// A cached overlay network, shared between assignments.
-#[derive(Debug)]
-struct SharedNetwork {
-    revision: u64,
-    network: Option<Shared<OverlayNetwork>>,
-}
-
-/// The version of a node's assignment. If the revision has not changed, the assignment has not changed
-/// either.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Revision {
-    tasks: u64,
-    node: Version,
-    data: u64,
-    ingress: u64,
-    http_ingress: u64,
-    rbac: u64,
-    volume_moves: u64,
-    standbys: u64,
-    csi_operations: u64,
-    networks: Vec<u64>,
-}
-
-/// The nodes whose assignments may have changed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AffectedNodes {
-    /// Every node.
-    All,
-    /// Only the listed nodes.
-    Nodes(BTreeSet<NodeId>),
+/// The assignments that may have changed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Affected {
+    /// The nodes whose own part may have changed.
+    pub nodes: BTreeSet<NodeId>,
+    /// Whether something has changed that every node gets.
+    pub is_shared: bool,
 }
 
 impl Assigner {
     /// Creates an assigner for `state`.
     pub fn new(state: Arc<State>) -> Self {
-        let ingress = mesh::ingress(&state, None).into();
         Self {
-            http_ingress: http_ingress::whole(&state),
-            ingress_config: ingress_config(&state),
-            http_ingress_revision: 0,
-            rbac: RbacRecords::from_state(&state),
+            shared: SharedStates::new(&state),
+            networks: HashMap::new(),
             volume_moves: PerNode::new(&state, volume_moves::by_node),
             standbys: PerNode::new(&state, crate::volume_standby::by_node),
             csi_operations: PerNode::new(&state, cluster_volume::operations),
+            dependencies: Dependencies::default(),
+            revisions: HashMap::new(),
             state,
-            networks: HashMap::new(),
-            ingress,
-            ingress_revision: 0,
-            joined: HashMap::new(),
-            revisions: 0,
         }
     }
 
@@ -169,172 +139,135 @@ impl Assigner {
         &self.state
     }
 
-    /// Advances to a newer state and returns the nodes whose [`Assigner::revision`] may have changed.
-    pub fn advance(&mut self, state: &Arc<State>) -> AffectedNodes {
-        let mut nodes = BTreeSet::new();
+    /// Advances to a newer state.
+    pub fn advance(&mut self, state: &Arc<State>) -> Affected {
         if state.index() <= self.state.index() {
-            return AffectedNodes::Nodes(nodes);
+            return Affected::default();
         }
-        let common = (self.ingress_revision, self.http_ingress_revision, self.state.indexes.data_touched);
-        if mesh::concerns_mesh(&self.state, state) {
-            let ingress = Shared::from(mesh::ingress(state, Some(&self.ingress)));
-            if ingress != self.ingress {
-                self.ingress = ingress;
-                self.revisions += 1;
-                self.ingress_revision = self.revisions;
-            }
-        }
-        let is_config_changed = http_ingress::is_config_changed(&self.state, state);
-        if is_config_changed {
-            self.ingress_config = ingress_config(state);
-        }
-        if http_ingress::follow(&mut self.http_ingress, &self.state, state) || is_config_changed {
-            self.revisions += 1;
-            self.http_ingress_revision = self.revisions;
-        }
-        let has_new_rights = self.rbac.follow(&self.state, state);
+        let old = std::mem::replace(&mut self.state, Arc::clone(state));
+        let diff = Diff::between(&old, state);
+        // Sessions also carry the CA certificates.
+        let is_shared = self.shared.follow(&diff) || diff.is_cluster_changed;
+
+        let mut nodes = BTreeSet::new();
+        let networks = self.follow_networks(&diff).into_iter().map(Input::Network);
+        let secrets =
+            state.secrets().changes(old.secrets()).into_iter().filter_map(|it| it.now.or(it.before));
+        let configs =
+            state.configs().changes(old.configs()).into_iter().filter_map(|it| it.now.or(it.before));
+        let may_change_repository = diff.is_cluster_changed
+            || !state.resources().is_same(old.resources())
+            || !state.services().is_same(old.services());
+        let inputs = networks
+            .chain(secrets.map(|it| Input::Secret(it.id.clone())))
+            .chain(configs.map(|it| Input::Config(it.id.clone())))
+            .chain(may_change_repository.then_some(Input::BackupRepository));
+        inputs.for_each(|input| nodes.extend(self.dependencies.nodes(&input).cloned()));
         nodes.append(&mut self.volume_moves.follow(state));
         nodes.append(&mut self.standbys.follow(state));
         nodes.append(&mut self.csi_operations.follow(state));
-        let networks = self.follow_networks(state);
-        let old = std::mem::replace(&mut self.state, Arc::clone(state));
-        state.nodes.differences(&old.nodes, &mut |_, before, now| {
-            nodes.extend(now.or(before).map(|node| node.id.clone()));
-            if let Some(gone) = before.filter(|before| state.node(&before.id).is_none()) {
-                self.joined.remove(&gone.id);
-                nodes.insert(gone.id.clone());
-            }
-        });
-        // Sessions also carry the CA certificates.
-        let trusted = |state: &State| state.cluster().map(|record| record.cluster.tls_info.clone());
-        if has_new_rights
-            || old.cluster() != state.cluster() && trusted(&old) != trusted(state)
-            || common != (self.ingress_revision, self.http_ingress_revision, state.indexes.data_touched)
-        {
-            return AffectedNodes::All;
-        }
+        nodes.extend(diff.nodes.iter().filter_map(|it| it.now.or(it.before)).map(|node| node.id.clone()));
         state.indexes.by_node.differences(&old.indexes.by_node, &mut |_, before, now| {
-            nodes.extend(
-                [before, now].into_iter().flatten().filter_map(|tasks| NodeId::parse(tasks.key()).ok()),
-            );
+            nodes.extend([before, now].into_iter().flatten().filter_map(|it| NodeId::parse(it.key()).ok()));
         });
-        if !networks.is_empty() {
-            let members = self.joined.iter().filter(|(_, (_, joined))| !joined.is_disjoint(&networks));
-            nodes.extend(members.map(|(node, _)| node.clone()));
+        for node in &nodes {
+            if state.node(node).is_some() {
+                self.revisions.insert(node.clone(), state.index());
+            } else {
+                self.revisions.remove(node);
+                self.dependencies.set(node, BTreeSet::new());
+            }
         }
-        AffectedNodes::Nodes(nodes)
+        Affected { nodes, is_shared }
     }
 
-    /// Updates the cached networks and returns those that changed.
-    fn follow_networks(&mut self, state: &State) -> BTreeSet<NetworkId> {
-        let mut changed = BTreeSet::new();
-        let changes = network::Changes::between(&self.state, state);
-        for (id, shared) in &mut self.networks {
-            let now = match (&changes, &shared.network, state.network(id)) {
-                (Some(changes), Some(before), Some(network)) => Some(changes.follow(before, network)),
-                (Some(_), _, _) => None,
-                (None, _, _) => seen(state, id),
+    /// Updates the cached networks, and returns those that may have changed.
+    fn follow_networks(&mut self, diff: &Diff<'_>) -> BTreeSet<NetworkId> {
+        let mut changed = diff.networks.clone();
+        let outdated = match network::Outdated::find(diff) {
+            network::Outdated::All => self.networks.keys().cloned().collect(),
+            network::Outdated::Networks(ids) => ids,
+        };
+        let changes = network::Changes::by_network(diff);
+        for id in outdated.iter().chain(changes.keys().filter(|id| !outdated.contains(id))) {
+            let Some(cached) = self.networks.get_mut(id) else { continue };
+            let now = match (&cached, changes.get(id), diff.new.network(id)) {
+                (Some(old), Some(changes), Some(network)) if !outdated.contains(id) => {
+                    Some(changes.follow(old, network))
+                }
+                _ => overlay_network(diff.new, id),
             };
-            if now != shared.network {
-                self.revisions += 1;
-                *shared = SharedNetwork { revision: self.revisions, network: now };
+            if now != *cached {
+                *cached = now;
                 changed.insert(id.clone());
             }
         }
-        self.networks.retain(|id, shared| shared.network.is_some() || !is_gone(state, id));
+        diff.networks
+            .iter()
+            .filter(|id| diff.new.network(id).is_none())
+            .for_each(|id| drop(self.networks.remove(id)));
         changed
     }
 
-    /// Returns the revision of a node's current assignment.
-    pub fn revision(&mut self, node: &NodeId) -> Revision {
-        let tasks = self.state.indexes.by_node.get(node.as_str()).map_or(0, |tasks| tasks.touched);
-        if self.joined.get(node).is_none_or(|(touched, _)| *touched != tasks) {
-            let placed =
-                self.state.tasks_of_node(node).filter(|task| task.status.state != TaskState::Orphaned);
-            self.joined.insert(node.clone(), (tasks, networks_of(placed.map(AsRef::as_ref))));
-        }
-        let joined = self.joined.get(node).map(|(_, networks)| networks.clone()).unwrap_or_default();
-        Revision {
-            tasks,
-            node: self.state.node(node).map(|node| node.version).unwrap_or_default(),
-            data: self.state.indexes.data_touched,
-            ingress: self.ingress_revision,
-            http_ingress: self.http_ingress_revision,
-            rbac: self.rbac.index,
-            volume_moves: self.volume_moves.revision(node),
-            standbys: self.standbys.revision(node),
-            csi_operations: self.csi_operations.revision(node),
-            networks: joined.iter().map(|id| self.shared(id).revision).collect(),
-        }
+    /// Returns the revision of a node's own part. As long as it stays the same, so does everything in
+    /// [`Self::assignment`] but [`Assignment::shared`].
+    pub fn revision(&self, node: &NodeId) -> u64 {
+        self.revisions.get(node).copied().unwrap_or_default()
+    }
+
+    /// Returns which of the shared states a node gets.
+    pub fn audience(&self, node: &NodeId) -> Audience {
+        self.shared.audience(self.state.node(node).map(AsRef::as_ref))
+    }
+
+    /// Returns a shared state. It keeps its allocation for as long as it does not change.
+    pub fn shared(&self, audience: Audience) -> &Shared<SharedState> {
+        self.shared.get(audience)
     }
 
     /// Builds a node's current assignment.
     pub fn assignment(&mut self, node: &NodeId) -> Assignment {
-        let placed = self.state.tasks_of_node(node).filter(|task| task.status.state != TaskState::Orphaned);
-        let mut tasks: Vec<Shared<Task>> = placed.map(|task| with_repository(&self.state, task)).collect();
+        let state = &Arc::clone(&self.state);
+        let placed = state.tasks_of_node(node).filter(|task| task.status.state != TaskState::Orphaned);
+        let mut tasks: Vec<Shared<Task>> = placed.map(|task| with_repository(state, task)).collect();
         tasks.sort_unstable_by(|a, b| a.id.cmp(&b.id));
-        let live = || tasks.iter().filter(|task| !task.status.state.is_terminal());
-        let containers = || live().filter_map(|task| task.spec.container_spec.as_ref());
-        let mut secrets: BTreeSet<&SecretId> =
-            containers().flat_map(|c| &c.secrets).map(|s| &s.secret_id).collect();
-        let mut configs: BTreeSet<&ConfigId> =
-            containers().flat_map(|c| &c.configs).map(|c| &c.config_id).collect();
-        let is_ingress = (self.ingress_config.as_ref())
-            .is_none_or(|config| self.state.node(node).is_some_and(|node| is_ingress_node(config, node)));
-        let routed = self.http_ingress.values();
-        let http_ingress =
-            routed.map(|it| if is_ingress { it.clone() } else { it.without_routes().into() }).collect();
-        if is_ingress && !self.http_ingress.is_empty() {
-            let certificates = self.state.secrets().iter();
-            let certificates = certificates.filter(|s| s.spec.labels.contains_key(CERTIFICATE_LABEL));
-            secrets.extend(certificates.map(|secret| &secret.id));
-            let answers = self.state.configs().iter();
-            let answers = answers.filter(|c| c.spec.labels.contains_key(CHALLENGE_LABEL));
-            configs.extend(answers.map(|config| &config.id));
-        }
-        let networks = networks_of(tasks.iter().map(|task| &**task));
-        let secrets = secrets.into_iter().filter_map(|id| self.state.secret(id));
-        let configs = configs.into_iter().filter_map(|id| self.state.config(id));
-        Assignment {
-            secrets: secrets.map(|secret| Arc::clone(secret).into()).collect(),
-            configs: configs.map(|config| Arc::clone(config).into()).collect(),
-            overlay: self.overlay(node, &networks),
-            networks: networks
-                .iter()
-                .filter_map(|id| self.state.network(id).filter(|network| network.is_of_nodes()))
-                .map(|network| network.network.clone())
-                .collect(),
-            http_ingress,
-            ingress_config: self.ingress_config.clone().filter(|_| is_ingress),
-            rbac: self.rbac.clone(),
+        let inputs = BTreeSet::from_iter(tasks.iter().flat_map(|task| Input::of_task(task)));
+        let mut assignment = Assignment {
+            tasks,
+            shared: self.shared(self.audience(node)).clone(),
             volume_moves: self.volume_moves.for_node(node),
             standbys: self.standbys.for_node(node),
             csi_operations: self.csi_operations.for_node(node),
-            tasks,
+            ..Assignment::default()
+        };
+        let mut networks = Vec::new();
+        for input in &inputs {
+            match input {
+                Input::Secret(id) => assignment.secrets.extend(state.secret(id).cloned().map(Shared::from)),
+                Input::Config(id) => assignment.configs.extend(state.config(id).cloned().map(Shared::from)),
+                Input::Network(id) => match state.network(id) {
+                    Some(network) if network.is_of_nodes() => {
+                        assignment.networks.push(network.network.clone())
+                    }
+                    Some(_) => {
+                        let cached = self.networks.entry(id.clone());
+                        networks.extend(cached.or_insert_with(|| overlay_network(state, id)).clone());
+                    }
+                    // It is node-local, or a task on a node that is down has outlived it.
+                    None => {}
+                },
+                Input::BackupRepository => {}
+            }
         }
-    }
-
-    fn overlay(&mut self, node: &NodeId, networks: &BTreeSet<NetworkId>) -> Option<OverlayState> {
-        let node_address = data_address(self.state.node(node)?)?;
-        let networks = networks.iter().filter(|id| !is_of_node(id.as_str()));
-        let networks = networks.filter_map(|id| self.shared(id).network.clone()).collect();
-        Some(OverlayState {
+        let address = state.node(node).and_then(|node| data_address(node));
+        assignment.own_overlay = address.map(|node_address| OverlayState {
             node_id: node.clone(),
             node_address,
             networks,
-            ingress: Some(self.ingress.clone()),
-        })
-    }
-
-    /// Returns the cached network, building it on first use.
-    fn shared(&mut self, id: &NetworkId) -> &SharedNetwork {
-        let state = &self.state;
-        self.networks.entry(id.clone()).or_insert_with(|| {
-            self.revisions += 1;
-            // A task on a node that is down can outlive its network, which does not stay in the cache.
-            let revision = if is_gone(state, id) { 0 } else { self.revisions };
-            SharedNetwork { revision, network: seen(state, id) }
-        })
+            ingress: None,
+        });
+        self.dependencies.set(node, inputs);
+        assignment
     }
 }
 
@@ -352,20 +285,6 @@ fn with_repository(state: &State, task: &Arc<Task>) -> Shared<Task> {
 }
 
 /// Builds an overlay network from scratch.
-fn seen(state: &State, id: &NetworkId) -> Option<Shared<OverlayNetwork>> {
+fn overlay_network(state: &State, id: &NetworkId) -> Option<Shared<OverlayNetwork>> {
     state.network(id).and_then(|network| network::whole(state, network)).map(Shared::from)
-}
-
-/// Returns whether a cluster network was removed. Always false for node-local networks.
-fn is_gone(state: &State, id: &NetworkId) -> bool {
-    !is_of_node(id.as_str()) && state.network(id).is_none()
-}
-
-/// Returns the networks of the non-terminal tasks.
-fn networks_of<'t>(tasks: impl Iterator<Item = &'t Task>) -> BTreeSet<NetworkId> {
-    tasks
-        .filter(|task| !task.status.state.is_terminal())
-        .flat_map(|task| &task.networks_attachments)
-        .map(|attachment| attachment.network_id.clone())
-        .collect()
 }

@@ -55,7 +55,7 @@ fn addresses_stay_in_the_network_and_the_mesh_at_every_moment_of_an_update() {
         spec.endpoint_spec = Some(EndpointSpec { ports: vec![own], ..EndpointSpec::default() });
         let web = running(&mut world, spec, 3);
         let seen = |world: &World| {
-            let overlay = assignment(&world.state, &node(1)).overlay.expect("an overlay");
+            let overlay = assignment(&world.state, &node(1)).overlay().expect("an overlay");
             let net = overlay.networks.iter().find(|network| network.name == "net").expect("the network");
             let members: Vec<_> =
                 net.endpoints.iter().map(|e| (e.addresses.clone(), e.node_address)).collect();

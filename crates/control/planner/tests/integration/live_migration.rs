@@ -36,7 +36,7 @@ fn begin(world: &mut World, web: &ServiceId, id: &str) -> (Arc<Task>, TaskId) {
 
 /// Returns the address of the node that hosts the only backend of `web`.
 fn place(world: &World) -> IpAddr {
-    let overlay = assignment(&world.state, &node(1)).overlay.expect("an overlay");
+    let overlay = assignment(&world.state, &node(1)).overlay().expect("an overlay");
     let net = overlay.networks.iter().find(|network| network.name == "net").expect("the network");
     let service = net.services.iter().find(|service| service.name == "web").expect("the service");
     let found: Vec<_> = net.endpoints.iter().filter(|one| one.addresses == service.backends).collect();

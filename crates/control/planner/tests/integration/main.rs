@@ -1,6 +1,7 @@
 //! Integration tests of the planner: whole clusters in memory, with simulated agents.
 
 mod applications;
+mod assignments;
 mod bind_mounts;
 mod calendar;
 mod certificates;

@@ -36,7 +36,7 @@ fn publish(spec: &mut ServiceSpec, ports: &[(u16, u16)]) {
 }
 
 fn overlay(world: &World, number: usize) -> OverlayState {
-    assignment(&world.state, &node(number)).overlay.expect("an overlay")
+    assignment(&world.state, &node(number)).overlay().expect("an overlay")
 }
 
 fn subnet(text: &str) -> NetworkSpec {
@@ -521,7 +521,7 @@ fn a_network_that_each_node_makes_itself_needs_no_addresses_of_the_cluster() {
     }
     let told = assignment(&world.state, &node(1));
     assert_eq!(told.networks.iter().map(|network| network.id.clone()).collect::<Vec<_>>(), [lan]);
-    assert!(told.overlay.is_none_or(|overlay| overlay.networks.is_empty()));
+    assert!(told.overlay().is_none_or(|overlay| overlay.networks.is_empty()));
 }
 
 #[test]

@@ -81,7 +81,7 @@ fn only_ingress_nodes_get_private_keys_and_routing_labels() {
         [1, 2].map(|number| {
             let assignment =
                 gantry_planner::assignment::assignment(&world.state, &crate::world::node(number));
-            let routed = &assignment.http_ingress[0];
+            let routed = &assignment.shared.http_ingress[0];
             assert!(routed.has_routes() || routed.relayed_ports == [81]);
             json!(assignment).to_string().matches("marker").count()
         })

@@ -104,7 +104,7 @@ impl Web {
     fn backends(&self) -> [String; 3] {
         let mut found: [BTreeSet<IpAddr>; 3] = Default::default();
         for assigned in (1..=3).map(|number| assignment(&self.world.state, &node(number))) {
-            let (proxy, overlay) = (&assigned.http_ingress[0], assigned.overlay.as_ref().unwrap());
+            let (proxy, overlay) = (&assigned.shared.http_ingress[0], assigned.overlay().unwrap());
             let canaries = proxy.candidate.iter().filter(|it| it.weight > 0).flat_map(|it| &it.tasks);
             found[0].extend(proxy.tasks.iter().chain(canaries).flat_map(|task| &task.addresses));
             found[1].extend(
@@ -173,7 +173,7 @@ fn a_candidate_gets_the_container_name_in_dns_only_after_its_promotion() {
     web.update(|spec| set_image(spec, "app:2"));
     let new = web.world.running(&web.id).remove(1);
     let names = |web: &Web| {
-        let overlay = assignment(&web.world.state, &new.node_id).overlay.unwrap();
+        let overlay = assignment(&web.world.state, &new.node_id).overlay().unwrap();
         overlay.networks[0]
             .endpoints
             .iter()

@@ -96,7 +96,7 @@ impl World {
 
     /// Returns the addresses that a DNS name has for the containers on a node.
     fn resolve(&self, number: usize, name: &str) -> Vec<IpAddr> {
-        let overlay = gantry_planner::assignment(&self.state, &node(number)).overlay.expect("an overlay");
+        let overlay = gantry_planner::assignment(&self.state, &node(number)).overlay().expect("an overlay");
         let endpoints = overlay.networks.iter().flat_map(|network| network.endpoints.iter());
         let named = endpoints.filter(|endpoint| endpoint.names.iter().any(|own| own == name));
         named.flat_map(|endpoint| endpoint.addresses.clone()).collect()

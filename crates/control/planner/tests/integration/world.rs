@@ -9,8 +9,8 @@ use gantry_model::service::{
 };
 use gantry_model::task::{Goal, Task, TaskCondition, TaskState, TaskStatus};
 use gantry_planner::{
-    AffectedNodes, Assigner, Assignment, Change, ClusterNetwork, ClusterRecord, Ids, Object, ObjectRef,
-    Planner, Revision, State, edit, init, validate,
+    Assigner, Assignment, Change, ClusterNetwork, ClusterRecord, Ids, Object, ObjectRef, Planner, State,
+    edit, init, validate,
 };
 use gantry_resources::rebalance::{self, Rebalance};
 use gantry_resources::volume_move::VolumeMove;
@@ -50,7 +50,7 @@ pub struct World {
     seen: HashMap<TaskId, TaskState>,
     assigner: Option<Assigner>,
     /// The last assignment of each node.
-    sent: HashMap<NodeId, (Revision, Assignment)>,
+    sent: HashMap<NodeId, (u64, Assignment)>,
 }
 
 impl World {
@@ -213,21 +213,19 @@ impl World {
 
     /// Asserts that an unchanged revision implies an unchanged assignment, and that incremental assignments
     /// match ones built from scratch.
-    fn check_assignments(&mut self) {
+    pub fn check_assignments(&mut self) {
         let state = Arc::new(self.state.clone());
         let assigner = self.assigner.get_or_insert_with(|| Assigner::new(Arc::clone(&state)));
-        let concerned = assigner.advance(&state);
+        let affected = assigner.advance(&state);
         for node in state.nodes().iter().map(|node| node.id.clone()) {
             let (revision, fresh) = (assigner.revision(&node), gantry_planner::assignment(&state, &node));
             assert_eq!(assigner.assignment(&node), fresh, "{node}");
-            if let Some((_, old)) = self.sent.get(&node).filter(|(told, _)| *told == revision) {
-                assert_eq!(*old, fresh, "{node} would not hear of a change");
-            }
-            if matches!(&concerned, AffectedNodes::Nodes(nodes) if !nodes.contains(&node)) {
-                assert!(
-                    self.sent.get(&node).is_none_or(|(told, _)| *told == revision),
-                    "{node} would not be woken"
-                );
+            if let Some((told, old)) = self.sent.get(&node) {
+                let own = Assignment { shared: old.shared.clone(), ..fresh.clone() };
+                assert!(*told != revision || *old == own, "{node} would not hear of a change");
+                let is_woken = affected.nodes.contains(&node);
+                assert!(is_woken || *told == revision, "{node} would not be woken");
+                assert!(is_woken || affected.is_shared || *old == fresh, "{node} would not be woken");
             }
             self.sent.insert(node, (revision, fresh));
         }

@@ -1,7 +1,7 @@
 //! Tests of the controller driver: backoff, panics and the end of a term.
 
 use crate::lab::{Machine, Store, WAIT_TIMEOUT, three, until};
-use gantry_cluster::controller::{Controller, Step, Term};
+use gantry_cluster::controller::{Controller, Step, Term, Watched};
 use gantry_cluster::{Error, Result};
 use gantry_planner::State;
 use jiff::Timestamp;
@@ -45,6 +45,10 @@ impl Controller for Probe {
     async fn apply(&mut self, _: &Term, _: Vec<()>) -> Result<()> {
         self.0.applies.fetch_add(1, SeqCst);
         if self.0.hangs.load(SeqCst) { std::future::pending().await } else { Ok(()) }
+    }
+
+    fn watches(&self) -> &'static [Watched] {
+        &[]
     }
 }
 

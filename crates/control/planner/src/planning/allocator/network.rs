@@ -31,13 +31,8 @@ const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// Assigns a VNI and subnets to each network that lacks them.
 pub fn allocate_networks(draft: &mut Draft<'_>) {
-    let mut lacking: Vec<ClusterNetwork> = draft
-        .state
-        .networks()
-        .iter()
-        .filter(|network| !network.is_allocated())
-        .map(|network| network.as_ref().clone())
-        .collect();
+    let lacking = draft.state.networks.listed(Some(&draft.state.indexes.unallocated_networks));
+    let mut lacking: Vec<ClusterNetwork> = lacking.map(|network| network.as_ref().clone()).collect();
     lacking.sort_by(|a, b| (&a.network.created, &a.network.id).cmp(&(&b.network.created, &b.network.id)));
     for mut network in lacking {
         let before = network.clone();

@@ -1,6 +1,6 @@
 //! Secret and config validation.
 
-use super::{ValidationError, is_taken, needed_by_releases, spec};
+use super::{ValidationError, needed_by_releases, spec};
 use crate::state::State;
 use crate::team::limits;
 use crate::usage::{self, User};
@@ -31,7 +31,7 @@ pub fn secret_spec(
     }
     wanted.driver = None;
     check_data("secret", &wanted.data, MAX_SECRET)?;
-    if is_taken(&wanted.name, state.secrets().iter().map(|known| &known.spec.name)) {
+    if !state.indexes.secret_names.get(&wanted.name).is_empty() {
         return Err(ValidationError::NameConflict { kind: "secret", name: wanted.name });
     }
     limits::check_data(state, "secrets", &wanted, state.secrets().iter().map(|it| &it.spec))?;
@@ -54,7 +54,7 @@ pub fn config_spec(
     }
     check_name("config", &wanted.name)?;
     check_data("config", &wanted.data, MAX_CONFIG)?;
-    if is_taken(&wanted.name, state.configs().iter().map(|known| &known.spec.name)) {
+    if !state.indexes.config_names.get(&wanted.name).is_empty() {
         return Err(ValidationError::NameConflict { kind: "config", name: wanted.name });
     }
     limits::check_data(state, "configs", &wanted, state.configs().iter().map(|it| &it.spec))?;

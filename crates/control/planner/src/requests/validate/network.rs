@@ -1,6 +1,6 @@
 //! Network validation.
 
-use super::{ValidationError, check_dns_name, is_taken, needed_by_releases, spec};
+use super::{ValidationError, check_dns_name, needed_by_releases, spec};
 use crate::allocator::{addresses_of, free_subnet, host_networks, is_reached_by_nodes, subnets_of};
 use crate::eligibility::is_named;
 use crate::index::is_live;
@@ -32,7 +32,7 @@ fn is_made_by_nodes(state: &State, driver: &str) -> bool {
 /// requested.
 pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpec, ValidationError> {
     check_network_name(&wanted.name)?;
-    if is_taken(&wanted.name, state.networks().iter().map(|known| &known.network.spec.name)) {
+    if !state.indexes.network_names.get(&wanted.name).is_empty() {
         return Err(ValidationError::NameConflict { kind: "network", name: wanted.name });
     }
     let existing = state.networks().iter().map(|it| &it.network.spec.labels);

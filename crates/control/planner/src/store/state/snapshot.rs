@@ -153,7 +153,7 @@ impl Reader {
             index,
             services: self.services.finish().0,
             jobs: self.jobs.finish().0,
-            indexes: Indexes { data_touched: index, nodes_touched: index, ..self.indexes.finish() },
+            indexes: Indexes { nodes_touched: index, ..self.indexes.finish() },
             ..State::default()
         };
         // A job record can outlive its service. Create its group so that the planner finds it.

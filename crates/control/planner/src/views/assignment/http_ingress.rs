@@ -9,19 +9,16 @@ use crate::staging::strategy;
 use crate::state::State;
 use crate::status::serves;
 use crate::subnet::address_of;
-use crate::table::Keyed;
 use gantry_model::http_ingress::{self, Candidate, HttpIngressService, HttpIngressTask};
 use gantry_model::ingress_config::{DEFAULT_NAME, EntryPointConfig, IngressConfig};
+use gantry_model::job;
 use gantry_model::node::Node;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
 use gantry_resources::Resource;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// HTTP ingress services by ID.
-pub type HttpIngressServices = BTreeMap<String, Shared<HttpIngressService>>;
+use std::collections::BTreeMap;
 
 /// Returns the cluster's ingress configuration, or `None` if it has none.
 ///
@@ -47,55 +44,20 @@ pub fn is_ingress_node(config: &IngressConfig, node: &Node) -> bool {
     Constraints::parse(&config.constraints).is_ok_and(|constraints| constraints.met_by(node))
 }
 
-/// Returns whether the ingress configuration was written or removed between two states.
-pub fn is_config_changed(old: &State, new: &State) -> bool {
-    !new.resources().changes(old.resources(), IngressConfig::KIND).is_empty()
+/// Builds the HTTP ingress state from scratch, sorted by ID.
+pub fn whole(state: &State) -> Vec<Shared<HttpIngressService>> {
+    let mut all =
+        Vec::from_iter(state.persistent_services().filter_map(|it| service(state, it)).map(Shared::from));
+    all.sort_unstable_by(|a: &Shared<HttpIngressService>, b| a.id.cmp(&b.id));
+    all
 }
 
-/// Builds the HTTP ingress state from scratch.
-pub fn whole(state: &State) -> HttpIngressServices {
-    let services = state.persistent_services().map(AsRef::as_ref);
-    services
-        .filter_map(|service| Some((service.id.to_string(), http_ingress_service(state, service)?.into())))
-        .collect()
-}
-
-/// Updates the HTTP ingress state `services` to reflect the changes from `old` to `new`. Returns whether
-/// `services` changed. If any node or network changed, rebuilds the entries of all services. If not, rebuilds
-/// only the entries of changed services.
-pub fn follow(services: &mut HttpIngressServices, old: &State, new: &State) -> bool {
-    if !new.nodes().is_same(old.nodes()) || !new.networks().is_same(old.networks()) {
-        let now = whole(new);
-        let differs = now != *services;
-        if differs {
-            *services = now;
-        }
-        return differs;
-    }
-    let mut touched = BTreeSet::new();
-    new.indexes.by_service.differences(&old.indexes.by_service, &mut |_, before, after| {
-        touched.extend([before, after].into_iter().flatten().map(|group| group.key().to_owned()));
-    });
-    let mut differs = false;
-    for id in touched {
-        let now = new.services().get(&id).and_then(|service| http_ingress_service(new, service));
-        if now.as_ref() == services.get(&id).map(|service| &**service) {
-            continue;
-        }
-        differs = true;
-        match now {
-            Some(service) => drop(services.insert(id, service.into())),
-            None => drop(services.remove(&id)),
-        }
-    }
-    differs
-}
-
-fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressService> {
+/// Returns what the reverse proxies need to know about a service, if anything.
+pub fn service(state: &State, service: &Service) -> Option<HttpIngressService> {
     let parsed = state.settings(&service.id);
-    let (is_servicesed, is_scaled) =
+    let (is_routed, is_scaled) =
         (http_ingress::uses_http_ingress(&service.spec), parsed.autoscaling.is_some());
-    if !is_servicesed && !is_scaled {
+    if !is_routed && !is_scaled || job::is_transient(&service.spec) {
         return None;
     }
     let wakes = parsed.scales_to_zero(&service.spec);
@@ -138,7 +100,7 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
     Some(HttpIngressService {
         id: service.id.clone(),
         name,
-        labels: if is_servicesed { labels } else { BTreeMap::new() },
+        labels: if is_routed { labels } else { BTreeMap::new() },
         relayed_ports: Vec::new(),
         application,
         team,

@@ -1,76 +1,121 @@
 //! Routing mesh state: the ports published on every node and the addresses of their backend tasks.
 
+use super::diff::Diff;
 use super::network::{data_address, finishes, is_fallback, receives};
 use super::traffic::TrafficSplit;
 use crate::encryption::{is_encrypted, is_mesh_encrypted};
 use crate::state::State;
 use crate::subnet::address_of;
-use crate::table::Keyed;
-use gantry_model::id::NetworkId;
+use gantry_model::id::{NetworkId, ServiceId};
+use gantry_model::job;
+use gantry_model::node::Node;
 use gantry_model::overlay::{IngressPort, IngressState, IngressTask, MAX_MESH_NODES, MeshNode};
 use gantry_model::service::{PublishMode, Service};
 use gantry_model::shared::Shared;
 use gantry_model::task::{NetworkAttachment, Task};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// VNI of the routing mesh. Network VNIs start above it.
 pub const MESH_VNI: u32 = 4096;
 
-/// Returns whether the changes from `old` to `new` affect the routing mesh. This is the case for changes to
-/// the cluster, a node, a network, a service with ingress ports, or a task of such a service.
-pub fn concerns_mesh(old: &State, new: &State) -> bool {
-    let publishes = |state: &State, service: &str| {
-        let ports = state.services().get(service).map(|service| service.endpoint.ports.as_slice());
-        ports.is_some_and(|ports| ports.iter().any(|port| port.publish_mode == PublishMode::Ingress))
-    };
-    let same = new.nodes().is_same(old.nodes())
-        && new.networks().is_same(old.networks())
-        && new.cluster() == old.cluster();
-    let mut concerns = !same;
-    new.indexes.by_service.differences(&old.indexes.by_service, &mut |_, before, after| {
-        for group in [before, after].into_iter().flatten() {
-            concerns = concerns || publishes(old, group.key()) || publishes(new, group.key());
-        }
-    });
-    concerns
+/// The routing mesh, kept up to date with the cluster state.
+#[derive(Debug)]
+pub(super) struct Mesh {
+    state: Shared<IngressState>,
+    /// Whether the nodes need each other's WireGuard keys.
+    has_keys: bool,
+    /// The services that publish ports in the mesh.
+    ports: BTreeMap<ServiceId, Vec<IngressPort>>,
 }
 
-/// Builds the routing mesh. Nodes that are unchanged from `old` are shared with it, which makes comparisons
-/// cheap. Without an ingress network the mesh has no ports, but nodes still need each other's addresses.
-pub fn ingress(state: &State, old: Option<&IngressState>) -> IngressState {
-    let network = state.ingress_network().filter(|network| network.is_allocated());
-    let cluster = state.cluster().map(|record| &record.cluster);
-    let encrypted = is_mesh_encrypted(state);
-    let needs_keys = encrypted || state.networks().iter().any(|network| is_encrypted(state, network));
-    let known = old.map_or(&[][..], |old| &old.nodes);
-    let mut nodes: Vec<Shared<MeshNode>> = state
-        .nodes()
-        .iter()
-        .filter(|node| (1..=MAX_MESH_NODES).contains(&node.index))
-        .filter_map(|node| {
-            let (id, description) = (node.id.clone(), &node.description);
-            let new = MeshNode {
-                mtu: description.engine.mtu,
-                public_key: if needs_keys { description.engine.wireguard_key.clone() } else { String::new() },
-                ..MeshNode::new(id, description.hostname.clone(), node.index, data_address(node)?)
-            };
-            let same = known.binary_search_by_key(&node.index, |old| old.index).ok().map(|at| &known[at]);
-            Some(same.filter(|old| **old == new).cloned().unwrap_or_else(|| new.into()))
-        })
-        .collect();
-    nodes.sort_unstable_by_key(|node| node.index);
-    let services = state.persistent_services().filter(|_| network.is_some());
-    let mut ports: Vec<IngressPort> = services.flat_map(|service| ingress_ports(state, service)).collect();
-    ports.sort_unstable_by_key(|port| (port.published, port.protocol));
-    let vxlan_port = cluster.and_then(|cluster| u16::try_from(cluster.data_path_port).ok());
-    let vxlan_port = vxlan_port.filter(|port| ![0, gantry_model::ports::VXLAN].contains(port));
-    IngressState { vni: MESH_VNI, encrypted, vxlan_port, nodes, ports }
+impl Mesh {
+    /// Builds the mesh from scratch. Without an ingress network it has no ports, but nodes still need each
+    /// other's addresses.
+    pub fn new(state: &State) -> Self {
+        let encrypted = is_mesh_encrypted(state);
+        let has_keys = encrypted || state.networks().iter().any(|network| is_encrypted(state, network));
+        let mut nodes = Vec::from_iter(state.nodes().iter().filter_map(|node| mesh_node(node, has_keys)));
+        nodes.sort_unstable_by_key(|node| node.index);
+        let ports = state.persistent_services().map(|it| (it.id.clone(), ingress_ports(state, it)));
+        let ports = BTreeMap::from_iter(ports.filter(|(_, ports)| !ports.is_empty()));
+        let vxlan_port = state.cluster().and_then(|it| u16::try_from(it.cluster.data_path_port).ok());
+        let vxlan_port = vxlan_port.filter(|port| ![0, gantry_model::ports::VXLAN].contains(port));
+        let state = IngressState { vni: MESH_VNI, encrypted, vxlan_port, nodes, ports: sorted(&ports) };
+        Self { state: state.into(), has_keys, ports }
+    }
+
+    pub fn state(&self) -> &Shared<IngressState> {
+        &self.state
+    }
+
+    /// Advances to a newer state.
+    pub fn follow(&mut self, diff: &Diff<'_>) {
+        let affects_settings = |state: &State| {
+            let mut networks = diff.networks.iter().filter_map(|id| state.network(id));
+            networks.any(|it| it.network.spec.ingress || it.network.spec.is_encrypted())
+        };
+        if diff.is_cluster_changed || affects_settings(diff.old) || affects_settings(diff.new) {
+            let old = std::mem::replace(self, Self::new(diff.new));
+            if old.state == self.state {
+                self.state = old.state;
+            }
+            return;
+        }
+        self.follow_nodes(diff);
+        let mut is_changed = false;
+        for id in &diff.services {
+            let ports =
+                diff.new.service(id).map(|it| ingress_ports(diff.new, it)).filter(|it| !it.is_empty());
+            is_changed |= self.ports.remove(id) != ports;
+            self.ports.extend(ports.map(|ports| (id.clone(), ports)));
+        }
+        if is_changed {
+            self.state.ports = sorted(&self.ports);
+        }
+    }
+
+    fn follow_nodes(&mut self, diff: &Diff<'_>) {
+        let sides =
+            diff.nodes.iter().map(|it| [it.before, it.now].map(|node| mesh_node(node?, self.has_keys)));
+        let changes = Vec::from_iter(sides.filter(|[before, now]| before != now));
+        // Remove first, because a new node may have the index of a removed one.
+        for node in changes.iter().filter_map(|[before, _]| before.as_ref()) {
+            if let Ok(place) = self.state.nodes.binary_search_by_key(&node.index, |it| it.index) {
+                self.state.nodes.remove(place);
+            }
+        }
+        for node in changes.into_iter().filter_map(|[_, now]| now) {
+            let place = self.state.nodes.partition_point(|it| it.index < node.index);
+            self.state.nodes.insert(place, node);
+        }
+    }
+}
+
+fn mesh_node(node: &Node, has_keys: bool) -> Option<Shared<MeshNode>> {
+    let index = Some(node.index).filter(|index| (1..=MAX_MESH_NODES).contains(index))?;
+    let engine = &node.description.engine;
+    let new = MeshNode {
+        mtu: engine.mtu,
+        public_key: if has_keys { engine.wireguard_key.clone() } else { String::new() },
+        ..MeshNode::new(node.id.clone(), node.description.hostname.clone(), index, data_address(node)?)
+    };
+    Some(new.into())
+}
+
+fn sorted(by_service: &BTreeMap<ServiceId, Vec<IngressPort>>) -> Vec<IngressPort> {
+    let mut ports = Vec::from_iter(by_service.values().flatten().cloned());
+    ports.sort_by_key(|port| (port.published, port.protocol));
+    ports
 }
 
 fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
     let published: Vec<_> =
         service.endpoint.ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress).collect();
-    if published.is_empty() {
+    if published.is_empty()
+        || job::is_transient(&service.spec)
+        || !state.ingress_network().is_some_and(|it| it.is_allocated())
+    {
         return Vec::new();
     }
     let those = |which: &dyn Fn(&Task) -> bool| {

@@ -1,11 +1,12 @@
 //! Overlay network state for nodes: endpoints, services and backends. Updates are incremental, so adding a
 //! service stays cheap on a large network.
 
+use super::diff::Diff;
 use super::member;
 use super::traffic::TrafficSplit;
 use crate::allocator::{network_of, targets};
-use crate::encryption::{can_wake_through, encrypts_all, is_encrypted};
-use crate::index::is_placed;
+use crate::encryption::{can_wake_through, is_encrypted};
+use crate::index::{is_placed, network_keys};
 use crate::live_migration::{arrives, holder};
 use crate::object::ClusterNetwork;
 use crate::state::State;
@@ -22,6 +23,7 @@ use gantry_model::team::{dns_suffix, team_of};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// Docker's option for the MTU of a network.
 const MTU_OPTION: &str = "com.docker.network.driver.mtu";
@@ -145,14 +147,15 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
         return None;
     }
     let (id, spec) = (&network.network.id, &network.network.spec);
-    let services = state.persistent_services().filter_map(|service| service_vip(state, service, network));
+    let attached = state.services_of_network(&network.network);
+    let services = attached.iter().filter_map(|service| service_vip(state, service, network));
     let mut services: Vec<Shared<ServiceVip>> = services.map(Shared::from).collect();
     services.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     let taken = names_of_services(&services);
     // After a live migration, several tasks have the same addresses. The newest one owns them.
     let members =
         state.members_of(id).filter_map(|task| Some((endpoint(state, task, id, &taken)?, task.created_at)));
-    let stateful = state.persistent_services().flat_map(|service| member_endpoints(state, service, id));
+    let stateful = attached.iter().flat_map(|service| member_endpoints(state, service, id));
     let mut members: Vec<_> = members.chain(stateful.map(|endpoint| (endpoint, None))).collect();
     members.sort_unstable_by(|(a, older), (b, newer)| a.addresses.cmp(&b.addresses).then(newer.cmp(older)));
     members.dedup_by(|(a, _), (b, _)| a.addresses == b.addresses);
@@ -173,33 +176,60 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     })
 }
 
-/// The services and tasks that differ between two cluster states. Both states must have the same nodes and
-/// networks.
-pub struct Changes<'s> {
+/// The networks that have to be built from scratch after a change.
+pub(super) enum Outdated {
+    All,
+    Networks(BTreeSet<NetworkId>),
+}
+
+impl Outdated {
+    /// Finds the networks that were written, or that have an endpoint on a rerouted node.
+    pub fn find(diff: &Diff<'_>) -> Self {
+        if diff.is_encryption_changed() {
+            return Self::All;
+        }
+        let (state, mut ids) = (diff.new, diff.networks.clone());
+        // The endpoint of a deleted task cannot be found any more if its node is gone too.
+        let tasks = diff.rerouted_nodes.iter().flat_map(|id| diff.old.tasks_of_node(id));
+        let mut services = BTreeSet::new();
+        for task in tasks {
+            ids.extend(task.networks_attachments.iter().map(|it| it.network_id.clone()));
+            services.insert(&task.service_id);
+        }
+        let with_members = Some(&state.indexes.with_members).filter(|_| !diff.rerouted_nodes.is_empty());
+        let is_rerouted =
+            |it: &&Arc<Service>| it.members.iter().any(|it| diff.rerouted_nodes.contains(&it.node_id));
+        services.extend(state.services.listed(with_members).filter(is_rerouted).map(|it| &it.id));
+        // Whether one task serves can decide the traffic of the others, on all of the service's networks.
+        let services = services.into_iter().filter_map(|id| state.service(id));
+        ids.extend(services.flat_map(|service| networks_of(state, service)).cloned());
+        Self::Networks(ids)
+    }
+}
+
+fn networks_of<'s>(state: &'s State, service: &'s Service) -> impl Iterator<Item = &'s NetworkId> {
+    network_keys(service).into_iter().filter_map(|key| Some(&network_of(state, key)?.network.id))
+}
+
+/// The services and tasks of one network that differ between two cluster states. The network must not be
+/// [`Outdated`].
+pub(super) struct Changes<'s> {
     old: &'s State,
     state: &'s State,
     /// Old and new version of each changed task.
     tasks: Vec<[Option<&'s Task>; 2]>,
     services: BTreeSet<&'s ServiceId>,
-    /// Names of the services that were created, removed or renamed.
+    /// The old and new names of the services.
     names: BTreeSet<&'s str>,
 }
 
 impl<'s> Changes<'s> {
-    /// Diffs two states. Returns `None` if their nodes, networks or encryption differ.
-    pub fn between(old: &'s State, new: &'s State) -> Option<Self> {
-        if !new.nodes().is_same(old.nodes())
-            || !new.networks().is_same(old.networks())
-            || encrypts_all(new) != encrypts_all(old)
-        {
-            return None;
-        }
-        let (mut tasks, mut services, mut names) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    /// Sorts the changed services and tasks by their networks.
+    pub fn by_network(diff: &Diff<'s>) -> BTreeMap<NetworkId, Self> {
+        let Diff { old, new, .. } = *diff;
+        let (mut tasks, mut services) = (Vec::new(), BTreeSet::new());
         new.services().differences(old.services(), &mut |_, before, after| {
-            for service in [before, after].into_iter().flatten() {
-                services.insert(&service.id);
-                names.insert(service.spec.name.as_str());
-            }
+            services.extend([before, after].into_iter().flatten().map(|service| &service.id));
             // A promotion or the removal of a member changes the endpoints of tasks without changing the
             // tasks.
             if let Some(service) = before.filter(|it| it.staged_update.is_some() || !it.members.is_empty()) {
@@ -207,11 +237,30 @@ impl<'s> Changes<'s> {
             }
         });
         new.tasks().differences(old.tasks(), &mut |_, before, after| {
-            let sides = [before, after].map(|task| task.map(AsRef::as_ref));
-            services.extend(sides.iter().flatten().map(|task: &&Task| &task.service_id));
-            tasks.push(sides);
+            tasks.push([before, after].map(|task| task.map(AsRef::as_ref)));
         });
-        Some(Self { old, state: new, tasks, services, names })
+        let mut all = BTreeMap::new();
+        let empty =
+            || Self { old, state: new, tasks: Vec::new(), services: BTreeSet::new(), names: BTreeSet::new() };
+        for sides in tasks {
+            let owners = || sides.into_iter().flatten().map(|task: &Task| &task.service_id);
+            let attachments = sides.into_iter().flatten().flat_map(|task| &task.networks_attachments);
+            for id in BTreeSet::from_iter(attachments.map(|it| &it.network_id)) {
+                let changes = all.entry(id.clone()).or_insert_with(empty);
+                changes.tasks.push(sides);
+                changes.services.extend(owners());
+            }
+            services.extend(owners());
+        }
+        for (state, id) in services.into_iter().flat_map(|id| [(old, id), (new, id)]) {
+            let Some(service) = state.service(id) else { continue };
+            for network in networks_of(state, service) {
+                let changes = all.entry(network.clone()).or_insert_with(empty);
+                changes.services.insert(id);
+                changes.names.insert(&service.spec.name);
+            }
+        }
+        all
     }
 
     /// Applies the diff to `seen`, the overlay network from the old state.

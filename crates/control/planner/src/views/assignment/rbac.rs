@@ -1,6 +1,7 @@
 //! The access control records that the leader sends with each assignment. With these records, a node can
 //! authorize requests by itself, even during a network partition.
 
+use super::shared::follow_table;
 use crate::state::State;
 use gantry_model::shared::Shared;
 use gantry_rbac::record::Entry;
@@ -33,17 +34,12 @@ impl RbacRecords {
         }
     }
 
-    /// Advances to a newer state and returns whether the records changed.
-    pub(super) fn follow(&mut self, old: &State, new: &State) -> bool {
-        let has_changed = !new.rbac().changes(old.rbac()).is_empty();
-        if has_changed {
-            *self = Self::from_state(new);
+    /// Advances to a newer state.
+    pub(super) fn follow(&mut self, old: &State, new: &State) {
+        let before = self.entries.clone();
+        follow_table(&mut self.entries, old.rbac(), new.rbac(), |entry| entry.record.is_for_workers());
+        if !self.entries.is_same(&before) {
+            self.index = new.index();
         }
-        has_changed
-    }
-
-    /// Returns whether there are no records.
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
     }
 }

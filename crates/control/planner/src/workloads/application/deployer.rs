@@ -12,19 +12,21 @@ use crate::error::ValidationError;
 use crate::ids::Ids;
 use crate::object::Object;
 use crate::orchestrator;
-use crate::resource::Typed;
+use crate::resource::{Resources, Typed};
 use crate::state::State;
 use crate::write::{self, Target};
 use gantry_model::id::{ResourceId, ServiceId};
 use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
 use gantry_model::task::TaskState;
 use gantry_rbac::record::{RecordType, User};
+use gantry_resources::Resource as _;
 use gantry_resources::application::{
-    Application, Component, DeploymentState, DeploymentStatus, Failure, Recreate, Stage, Write, service_key,
+    Application, Component, DeploymentState, DeploymentStatus, Failure, LABEL_STACK, Recreate, Stage, Write,
+    service_key,
 };
-use gantry_resources::release::{Release, ReleaseState};
+use gantry_resources::release::Release;
 use jiff::{SignedDuration, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a task may be unschedulable before the deployment considers its service failed.
 const UNSCHEDULABLE_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
@@ -42,14 +44,16 @@ const PORT_RELEASE_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 /// Maximum number of services written per batch. Client writes are blocked during a batch.
 const MAX_WRITES: usize = 100;
 
-/// State machine that drives running deployments. Only timers are kept in memory. After a leader change, the
-/// timers start again from zero.
+/// State machine that drives running deployments. Its memory holds only a cache and timers. After a leader
+/// change, the timers start again from zero.
 #[derive(Debug, Default)]
 pub struct Deployer {
     /// Timers by application ID and generation.
     timers: BTreeMap<(ResourceId, u64), Timers>,
-    /// Whether the last planning pass found a staged release.
-    has_staged_release: bool,
+    /// The resources of the last planning pass.
+    seen: Resources,
+    /// The applications that have a running deployment, an unfinished release or abandoned tasks.
+    active: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -71,15 +75,18 @@ struct Timers {
 impl Deployer {
     /// Returns the next deployment step, or the time at which to plan again.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
-        let running =
-            state.resources().all::<Application>().filter_map(|it| Some((it, it.status.running()?)));
+        self.find_active(state);
+        let running = self.active.iter().filter_map(|name| state.resources().get::<Application>(name));
+        let running = running.filter_map(|it| Some((it, it.status.running()?)));
         let running: BTreeMap<_, _> =
             running.map(|it| ((it.0.metadata.id.clone(), it.1.generation), it)).collect();
         self.timers.retain(|key, _| running.contains_key(key));
-        self.has_staged_release =
-            state.resources().all::<Release>().any(|release| release.status.state == ReleaseState::Staged);
-        let mut plan = Plan { changes: releases::finish(state), wake_at: None };
-        plan.changes.extend(data::remove_abandoned_tasks(state));
+        let mut plan = Plan::default();
+        for name in &self.active {
+            plan.changes.extend(releases::finish(state, name));
+            let abandoned = data::abandoned_tasks(state, name).into_iter();
+            plan.changes.extend(abandoned.filter_map(|id| data::removal(state, id)));
+        }
         for (key, (application, status)) in running {
             let timers = self.timers.entry(key).or_default();
             if plan.changes.is_empty() {
@@ -98,10 +105,23 @@ impl Deployer {
         plan
     }
 
-    /// Returns whether there is nothing to plan in `state`, provided that its resources have not changed
-    /// since the last planning pass.
-    pub fn is_idle(&self, state: &State) -> bool {
-        self.timers.is_empty() && (!self.has_staged_release || releases::finish(state).is_empty())
+    fn find_active(&mut self, state: &State) {
+        let (resources, seen) =
+            (state.resources(), std::mem::replace(&mut self.seen, state.resources().clone()));
+        let written =
+            |kind| resources.changes(&seen, kind).into_iter().filter_map(|it| Some(&it.now?.raw.metadata));
+        self.active.extend(written(Application::KIND).map(|it| it.name.clone()));
+        self.active.extend(written(Release::KIND).filter_map(|it| it.labels.get(LABEL_STACK).cloned()));
+        self.active.retain(|name| {
+            resources.get::<Application>(name).is_some_and(|it| it.status.running().is_some())
+                || releases::releases(state, name).iter().any(|it| !it.status.state.is_final())
+                || !data::abandoned_tasks(state, name).is_empty()
+        });
+    }
+
+    /// Returns whether there is nothing to plan until an application or a release is written.
+    pub fn is_idle(&self) -> bool {
+        self.active.is_empty()
     }
 }
 
@@ -464,7 +484,7 @@ impl Step<'_> {
             return;
         }
         // Finish the release in the same batch, so that clients see both complete together.
-        self.extend(releases::finish(&self.state));
+        self.extend(releases::finish(&self.state, &self.application.metadata.name));
         // Do this last, so the secrets of a newly expired release are removed along with the release.
         let Typed { metadata, spec, .. } = self.application;
         if self.status.state == DeploymentState::Succeeded && spec.prune && !self.status.changed.is_empty() {

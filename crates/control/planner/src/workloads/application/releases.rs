@@ -24,8 +24,8 @@ const MAX_RELEASES: usize = 10;
 
 /// Returns the releases of an application, oldest first.
 pub fn releases<'s>(state: &'s State, name: &str) -> Vec<Typed<'s, Release>> {
-    let all = state.resources().all::<Release>();
-    let mut own: Vec<_> = all.filter(|release| is_part_of(&release.metadata.labels, name)).collect();
+    let alike = state.indexes.releases.get(name).iter().filter_map(|it| state.resources().get::<Release>(it));
+    let mut own: Vec<_> = alike.filter(|release| is_part_of(&release.metadata.labels, name)).collect();
     own.sort_by_key(|release| release.spec.number);
     own
 }
@@ -93,10 +93,11 @@ fn has_same_services(stored: &Release, new: &Release) -> bool {
     stored.faults == new.faults && stored.services == new.services
 }
 
-/// Returns the changes that bring the status of each unfinished release up to date. The changes also remove
-/// successful releases beyond the retention limit.
-pub(super) fn finish(state: &State) -> Vec<Change> {
-    let unfinished = state.resources().all::<Release>().filter(|release| !release.status.state.is_final());
+/// Returns the changes that bring the status of an application's unfinished releases up to date. The changes
+/// also remove successful releases beyond the retention limit.
+pub(super) fn finish(state: &State, name: &str) -> Vec<Change> {
+    let all = releases(state, name);
+    let unfinished = all.iter().copied().filter(|release| !release.status.state.is_final());
     let finish = |release: Typed<'_, Release>| {
         let status = status_of(state, release);
         if status == *release.status {
@@ -104,7 +105,6 @@ pub(super) fn finish(state: &State) -> Vec<Change> {
         }
         let mut changes = vec![Change::replace(release.raw.with_status(&status).into())];
         if status.state == ReleaseState::Succeeded {
-            let all = releases(state, application_of(release));
             changes
                 .extend(all.iter().rev().filter(|it| has_succeeded(it)).skip(MAX_RELEASES - 1).map(removal));
         }
@@ -209,16 +209,23 @@ fn has_version(state: &State, stored: &ServiceSpec, released: &ServiceSpec) -> b
 /// Returns the changes that delete the application's secrets and configs that no service, rollback spec or
 /// release refers to.
 pub(super) fn remove_unused_data(state: &State, name: &str) -> Vec<Change> {
+    // Most are used by the application itself, which is much cheaper to find out than who else uses them.
+    let containers = || super::services(state, name).flat_map(|it| &it.spec.task_template.container_spec);
+    let secrets = state.indexes.application_secrets.get(name).iter().filter_map(|id| state.secret(id));
     // Keep certificates: any route may use one, and the planner cannot read their hostnames.
-    let secrets = state.secrets().iter().filter(|secret| {
+    let secrets = secrets.filter(|secret| {
         secret.application.as_deref() == Some(name)
             && !secret.generated
             && !secret.spec.labels.contains_key(CERTIFICATE_LABEL)
+            && !containers().flat_map(|it| &it.secrets).any(|it| it.secret_id == secret.id)
             && usage::secret(state, secret).next().is_none()
             && crate::cluster_volume::secret_user(state, secret).is_none()
     });
-    let configs = state.configs().iter().filter(|config| {
-        config.application.as_deref() == Some(name) && usage::config(state, config).next().is_none()
+    let configs = state.indexes.application_configs.get(name).iter().filter_map(|id| state.config(id));
+    let configs = configs.filter(|config| {
+        config.application.as_deref() == Some(name)
+            && !containers().flat_map(|it| &it.configs).any(|it| it.config_id == config.id)
+            && usage::config(state, config).next().is_none()
     });
     let secrets = secrets.map(|secret| ObjectRef::Secret(secret.id.clone()));
     secrets.chain(configs.map(|config| ObjectRef::Config(config.id.clone()))).map(Change::delete).collect()

@@ -41,7 +41,7 @@ impl Cluster {
     /// Runs the orchestrator. As on a leader, the deployment controller plans only if it is not idle.
     fn settle(&mut self) {
         for _ in 0..40 {
-            if !self.deployer.is_idle(&self.world.state) {
+            if !self.deployer.is_idle() {
                 self.plan();
             }
             self.world.step();

@@ -122,7 +122,7 @@ impl Objects<'_> {
     }
 
     fn existing_secret(&self, name: &str) -> Option<&Secret> {
-        self.claimant.state.secrets().iter().find(|it| it.spec.name == name).map(AsRef::as_ref)
+        self.claimant.state.secret_named(name).map(AsRef::as_ref)
     }
 
     fn secret(&self, mut spec: DataSpec, generated: bool) -> Result<Claim, ApiError> {
@@ -144,7 +144,7 @@ impl Objects<'_> {
     }
 
     fn config(&self, mut spec: DataSpec) -> Result<Claim, ApiError> {
-        if let Some(existing) = self.claimant.state.configs().iter().find(|it| it.spec.name == spec.name) {
+        if let Some(existing) = self.claimant.state.config_named(&spec.name) {
             let claim = self.claimant.config(existing, &spec);
             return self.existing(claim, &Resource::data(Kind::Config, "", &existing.spec));
         }

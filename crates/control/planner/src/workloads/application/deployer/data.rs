@@ -37,7 +37,8 @@ enum Progress {
     Failed(String),
 }
 
-fn removal(state: &State, id: &TaskId) -> Option<Change> {
+/// Returns the next change on the way to deleting a task.
+pub(super) fn removal(state: &State, id: &TaskId) -> Option<Change> {
     match state.task(id)? {
         task if task.status.state.is_terminal() => Some(Change::delete(ObjectRef::Task(id.clone()))),
         task => (task.desired_state < TaskState::Remove)
@@ -45,11 +46,12 @@ fn removal(state: &State, id: &TaskId) -> Option<Change> {
     }
 }
 
-/// Returns the changes that stop the work of canceled deployments.
-pub(super) fn remove_abandoned_tasks(state: &State) -> Vec<Change> {
-    let deployments = state.resources().all::<Application>().flat_map(|it| &it.status.deployments);
+/// Returns the tasks that the canceled deployments of an application have left.
+pub(super) fn abandoned_tasks<'s>(state: &'s State, name: &str) -> Vec<&'s TaskId> {
+    let deployments =
+        state.resources().get::<Application>(name).into_iter().flat_map(|it| &it.status.deployments);
     let ended = deployments.filter(|deployment| deployment.state != DeploymentState::Running);
-    ended.flat_map(|deployment| &deployment.tasks).filter_map(|id| removal(state, id)).collect()
+    ended.flat_map(|deployment| &deployment.tasks).filter(|id| state.task(id).is_some()).collect()
 }
 
 fn is_down(state: &State, node: &NodeId) -> bool {

@@ -392,7 +392,7 @@ impl Model {
         let live = |task: &&Arc<Task>| task.desired_state <= TaskState::Complete;
         let tasks: Vec<Arc<Task>> = state.tasks_of_service(&service.id).filter(live).cloned().collect();
         // Otherwise an earlier command or fault may still bring a new container.
-        let is_quiet = tasks.len() == 1 && !service.is_updating() && self.deployer.is_idle(&self.world.state);
+        let is_quiet = tasks.len() == 1 && !service.is_updating() && self.deployer.is_idle();
         for task in tasks {
             let Some(machine) = self.machines.get_mut(&task.node_id) else { continue };
             let Some(container) = machine.containers.get_mut(&task.id).filter(|it| it.is_running()) else {
