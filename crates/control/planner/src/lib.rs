@@ -88,6 +88,8 @@ use tenancy::{amounts, quota};
 pub use allocator::{ROUTING_MESH, overlaps as subnet_overlaps};
 pub use assignment::{Affected, Assigner, Assignment, assignment};
 pub use change::{Change, ChangeError, Precondition, RejectedBatch};
+#[cfg(debug_assertions)]
+pub use collections::radix::reads;
 pub use draft::Plan;
 pub use gantry_resources::constraint;
 pub use ids::Ids;

@@ -10,6 +10,21 @@ const BITS: u32 = 5;
 /// Number of children per block.
 const FAN: usize = 1 << BITS;
 
+#[cfg(debug_assertions)]
+thread_local!(static READS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
+
+/// Returns how many values this thread has looked up or iterated over, in all trees. Tests compare that at
+/// two cluster sizes, which unlike a time does not depend on the machine.
+#[cfg(debug_assertions)]
+pub fn reads() -> u64 {
+    READS.get()
+}
+
+fn count_read() {
+    #[cfg(debug_assertions)]
+    READS.set(READS.get() + 1);
+}
+
 type Values<T> = [Option<Arc<T>>; FAN];
 type Blocks<T> = [Option<Block<T>>; FAN];
 
@@ -80,6 +95,7 @@ impl<T> Radix<T> {
 
     /// Returns the value at `number`.
     pub fn get(&self, number: u32) -> Option<&Arc<T>> {
+        count_read();
         if !self.reaches(number) {
             return None;
         }
@@ -236,6 +252,7 @@ impl<'r, T> Iterator for Iter<'r, T> {
     type Item = &'r Arc<T>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        count_read();
         loop {
             if let Some(value) = self.leaf.by_ref().flatten().next() {
                 return Some(value);

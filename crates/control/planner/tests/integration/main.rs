@@ -44,4 +44,6 @@ mod usage;
 mod validation;
 mod volume_moves;
 mod volumes;
+#[cfg(debug_assertions)]
+mod work;
 mod world;
