@@ -19,7 +19,7 @@ use crate::{
     userns,
 };
 pub use overlay::{OverlayOptions, opaque_mark};
-pub use point::MountPoint;
+pub use point::{MountPoint, is_same_place};
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, FsPickFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags,
     fsconfig_create, fsconfig_reconfigure, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, fspick,

@@ -2,6 +2,7 @@
 
 use crate::shared::Shared;
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 
 /// An element of a list sorted by unique key.
 pub trait Keyed: Clone + PartialEq {
@@ -40,15 +41,32 @@ impl<T: Keyed> Keyed for Shared<T> {
     }
 }
 
-/// Puts `item` into a sorted list, or with `None` removes the element that has `key`. The list keeps its
-/// allocation if that changes nothing.
-pub fn update_sorted<T: Keyed>(list: &mut Shared<Vec<T>>, key: &T::Key, item: Option<T>) {
-    match (list.binary_search_by(|there| there.key().cmp(key)), item) {
-        (Ok(place), Some(item)) if list[place] == item => {}
-        (Ok(place), Some(item)) => list[place] = item,
-        (Ok(place), None) => drop(list.remove(place)),
-        (Err(place), Some(item)) => list.insert(place, item),
-        (Err(_), None) => {}
+/// Puts `item` into a sorted list, or with `None` removes an element. `compare` finds the position, as in
+/// [`slice::binary_search_by`]. Returns whether the list changed. If not, a shared list is not copied.
+pub fn update_sorted<T: PartialEq>(
+    list: &mut (impl AsRef<[T]> + AsMut<Vec<T>>),
+    compare: impl FnMut(&T) -> Ordering,
+    item: Option<T>,
+) -> bool {
+    match (list.as_ref().binary_search_by(compare), item) {
+        (Ok(place), Some(item)) if list.as_ref()[place] == item => return false,
+        (Ok(place), Some(item)) => list.as_mut()[place] = item,
+        (Ok(place), None) => drop(list.as_mut().remove(place)),
+        (Err(place), Some(item)) => list.as_mut().insert(place, item),
+        (Err(_), None) => return false,
+    }
+    true
+}
+
+impl<T> AsRef<[T]> for Shared<Vec<T>> {
+    fn as_ref(&self) -> &[T] {
+        self
+    }
+}
+
+impl<T: Clone> AsMut<Vec<T>> for Shared<Vec<T>> {
+    fn as_mut(&mut self) -> &mut Vec<T> {
+        self
     }
 }
 

@@ -237,7 +237,7 @@ impl Agent {
         let Some(assignment) = received.as_ref().map(|received| &received.assignment) else {
             return Vec::new();
         };
-        let networks = assignment.own_overlay.as_ref().map_or(&[][..], |overlay| &overlay.networks);
+        let networks = &assignment.overlay_networks;
         let held =
             assignment.tasks.iter().filter(|task| Goal::from_desired_state(task.desired_state) < Goal::Stop);
         let place = |task: &gantry_model::shared::Shared<Task>| {

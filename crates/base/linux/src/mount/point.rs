@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    os::fd::BorrowedFd,
     path::{Path, PathBuf},
 };
 
@@ -32,6 +33,16 @@ impl MountPoint {
         let missing = || io::Error::new(io::ErrorKind::NotFound, "mount not found in /proc/self/mountinfo");
         find(&table, found.stx_mnt_id).ok_or_else(missing)
     }
+}
+
+/// Returns whether both descriptors refer to the same file through the same mount. Returns `false` if either
+/// cannot be examined.
+pub fn is_same_place(a: BorrowedFd<'_>, b: BorrowedFd<'_>) -> bool {
+    let identity = |file| {
+        let stat = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO | StatxFlags::MNT_ID).ok()?;
+        Some((stat.stx_mnt_id, stat.stx_ino))
+    };
+    identity(a).is_some_and(|it| Some(it) == identity(b))
 }
 
 fn find(mountinfo: &str, id: u64) -> Option<MountPoint> {

@@ -20,13 +20,20 @@ pub enum OverlayChange {
     Whole(Option<Box<OverlayState>>),
     /// An incremental change to individual networks or to the routing mesh.
     Parts {
-        /// Networks that were added, removed or reconfigured.
-        networks: ListChange<Shared<OverlayNetwork>>,
-        /// Endpoint and service changes in the networks whose settings are unchanged.
-        members: Vec<MembersChange>,
-        /// Changes to the routing mesh.
-        mesh: MeshChange,
+        /// Changes to the networks.
+        networks: NetworksChange,
+        /// Changes to the routing mesh, if there is one.
+        mesh: Option<MeshChange>,
     },
+}
+
+/// The difference between two lists of overlay networks.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct NetworksChange {
+    /// Networks that were added, removed or reconfigured.
+    networks: ListChange<Shared<OverlayNetwork>>,
+    /// Endpoint and service changes in the networks whose settings are unchanged.
+    members: Vec<MembersChange>,
 }
 
 /// Endpoint and service changes in a network whose settings are unchanged.
@@ -41,11 +48,9 @@ pub struct MembersChange {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MeshChange {
     /// A replacement for the entire mesh.
-    Whole(Option<Shared<IngressState>>),
-    /// Changes to published ports, if any.
-    Ports(ListChange<IngressPort>),
+    Whole(Shared<IngressState>),
     /// Changes to nodes and ports.
-    NodesAndPorts(ListChange<Shared<MeshNode>>, ListChange<IngressPort>),
+    Parts(ListChange<Shared<MeshNode>>, ListChange<IngressPort>),
 }
 
 impl OverlayChange {
@@ -55,76 +60,86 @@ impl OverlayChange {
             return Self::Same;
         }
         let (Some(old), Some(new)) = (old, new) else { return Self::Whole(new.cloned().map(Box::new)) };
-        if (&old.node_id, old.node_address) != (&new.node_id, new.node_address) {
+        if (&old.node_id, old.node_address, old.ingress.is_some())
+            != (&new.node_id, new.node_address, new.ingress.is_some())
+        {
             return Self::Whole(Some(Box::new(new.clone())));
         }
-        let (mut networks, mut members) = (ListChange::default(), Vec::new());
-        for network in &new.networks {
-            let before = old.networks.iter().find(|old| old.id == network.id);
-            match before.filter(|old| has_same_settings(old, network)) {
-                None => networks.put.push(network.clone()),
-                Some(old) if old == network => {}
-                Some(old) => members.push(MembersChange {
-                    network: network.id.clone(),
-                    endpoints: ListChange::between(&old.endpoints, &network.endpoints),
-                    services: ListChange::between(&old.services, &network.services),
-                }),
-            }
-        }
-        let is_there = |id: &NetworkId| new.networks.iter().any(|network| network.id == *id);
-        networks.gone = old.networks.iter().map(|old| old.id.clone()).filter(|id| !is_there(id)).collect();
-        let mesh = MeshChange::between(old.ingress.as_ref(), new.ingress.as_ref());
-        Self::Parts { networks, members, mesh }
+        let mesh = old
+            .ingress
+            .as_ref()
+            .zip(new.ingress.as_ref())
+            .and_then(|(old, new)| MeshChange::between(old, new));
+        Self::Parts { networks: NetworksChange::between(&old.networks, &new.networks), mesh }
     }
 
     /// Applies the diff to the old state, producing the new one.
     pub fn apply(self, overlay: &mut Option<OverlayState>) {
         match (self, overlay) {
-            (Self::Same, _) => {}
+            (Self::Same, _) | (Self::Parts { .. }, None) => {}
             (Self::Whole(new), overlay) => *overlay = new.map(|new| *new),
-            (Self::Parts { networks, members, mesh }, Some(state)) => {
+            (Self::Parts { networks, mesh }, Some(state)) => {
                 networks.apply(&mut state.networks);
-                for change in members {
-                    if let Some(network) = state.networks.iter_mut().find(|n| n.id == change.network) {
-                        change.endpoints.apply(&mut network.endpoints);
-                        change.services.apply(&mut network.services);
-                    }
+                if let Some((change, mesh)) = mesh.zip(state.ingress.as_mut()) {
+                    change.apply(mesh);
                 }
-                mesh.apply(&mut state.ingress);
             }
-            (Self::Parts { .. }, None) => {}
+        }
+    }
+}
+
+impl NetworksChange {
+    /// Computes the difference between two lists that are sorted by ID.
+    pub fn between(old: &[Shared<OverlayNetwork>], new: &[Shared<OverlayNetwork>]) -> Self {
+        let (mut networks, mut members) = (ListChange::between(old, new), Vec::new());
+        networks.put.retain(|new| {
+            let before = old.binary_search_by(|it| it.id.cmp(&new.id)).ok().map(|place| &old[place]);
+            let Some(old) = before.filter(|old| has_same_settings(old, new)) else { return true };
+            members.push(MembersChange {
+                network: new.id.clone(),
+                endpoints: ListChange::between(&old.endpoints, &new.endpoints),
+                services: ListChange::between(&old.services, &new.services),
+            });
+            false
+        });
+        Self { networks, members }
+    }
+
+    /// Applies the diff to the old list, producing the new one.
+    pub fn apply(self, networks: &mut Vec<Shared<OverlayNetwork>>) {
+        self.networks.apply(networks);
+        for change in self.members {
+            if let Some(network) = networks.iter_mut().find(|it| it.id == change.network) {
+                change.endpoints.apply(&mut network.endpoints);
+                change.services.apply(&mut network.services);
+            }
         }
     }
 }
 
 impl MeshChange {
+    /// Computes the difference between two meshes, if there is one.
+    pub fn between(old: &Shared<IngressState>, new: &Shared<IngressState>) -> Option<Self> {
+        let settings = |mesh: &IngressState| (mesh.vni, mesh.encrypted, mesh.vxlan_port);
+        (old != new).then(|| {
+            if settings(old) != settings(new) {
+                return Self::Whole(new.clone());
+            }
+            Self::Parts(
+                ListChange::between(&old.nodes, &new.nodes),
+                ListChange::between(&old.ports, &new.ports),
+            )
+        })
+    }
+
     /// Applies the diff to the old mesh, producing the new one.
-    pub fn apply(self, mesh: &mut Option<Shared<IngressState>>) {
-        match (self, mesh) {
-            (Self::Whole(new), mesh) => *mesh = new,
-            (Self::Ports(ports), Some(mesh)) => ports.apply(&mut mesh.ports),
-            (Self::NodesAndPorts(nodes, ports), Some(mesh)) => {
+    pub fn apply(self, mesh: &mut Shared<IngressState>) {
+        match self {
+            Self::Whole(new) => *mesh = new,
+            Self::Parts(nodes, ports) => {
                 nodes.apply(&mut mesh.nodes);
                 ports.apply(&mut mesh.ports);
             }
-            (Self::Ports(_) | Self::NodesAndPorts(..), None) => {}
-        }
-    }
-
-    /// Computes the difference between two meshes.
-    pub fn between(old: Option<&Shared<IngressState>>, new: Option<&Shared<IngressState>>) -> Self {
-        if old == new {
-            return Self::Ports(ListChange::default());
-        }
-        let settings = |mesh: &IngressState| (mesh.vni, mesh.encrypted, mesh.vxlan_port);
-        let Some((old, new)) = old.zip(new).filter(|(old, new)| settings(old) == settings(new)) else {
-            return Self::Whole(new.cloned());
-        };
-        let ports = ListChange::between(&old.ports, &new.ports);
-        if old.nodes == new.nodes {
-            Self::Ports(ports)
-        } else {
-            Self::NodesAndPorts(ListChange::between(&old.nodes, &new.nodes), ports)
         }
     }
 }

@@ -27,7 +27,7 @@ use std::time::Duration;
 const ASSIGNMENT_SEAL_LABEL: &str = "this node's assignment";
 const RECORD_SEAL_LABEL: &str = "a change of this node's assignment";
 /// Format version of both the snapshot and the log records.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 /// Window in which status reports are batched into one write.
 const WRITE_BATCH_DELAY: Duration = Duration::from_millis(100);
 /// Minimum log size before a new snapshot is written.

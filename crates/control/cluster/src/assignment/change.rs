@@ -3,10 +3,11 @@
 
 use gantry_model::cluster_volume::CsiOperation;
 use gantry_model::http_ingress::HttpIngressChange;
+use gantry_model::id::NodeId;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::list::ListChange;
 use gantry_model::network::Network;
-use gantry_model::overlay::change::{MeshChange, OverlayChange};
+use gantry_model::overlay::change::{MeshChange, NetworksChange};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
@@ -16,6 +17,7 @@ use gantry_planner::Assignment;
 use gantry_planner::assignment::SharedState;
 use gantry_rbac::record::Entry;
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 
 /// The difference between a node's assignment and a newer one, except for [`Assignment::shared`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -23,7 +25,10 @@ pub struct OwnChange {
     tasks: ListChange<Shared<Task>>,
     secrets: ListChange<Shared<Secret>>,
     configs: ListChange<Shared<Config>>,
-    overlay: OverlayChange,
+    /// The tuple distinguishes a removal (`[null]`) in JSON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tunnel: Option<(Option<(NodeId, IpAddr)>,)>,
+    overlay_networks: NetworksChange,
     networks: ListChange<Network>,
     /// The full list of volume moves, if any of them changed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,7 +48,8 @@ impl OwnChange {
             tasks: ListChange::between(&old.tasks, &new.tasks),
             secrets: ListChange::between(&old.secrets, &new.secrets),
             configs: ListChange::between(&old.configs, &new.configs),
-            overlay: OverlayChange::between(old.own_overlay.as_ref(), new.own_overlay.as_ref()),
+            tunnel: (old.tunnel != new.tunnel).then(|| (new.tunnel.clone(),)),
+            overlay_networks: NetworksChange::between(&old.overlay_networks, &new.overlay_networks),
             networks: ListChange::between(&old.networks, &new.networks),
             volume_moves: (old.volume_moves != new.volume_moves).then(|| new.volume_moves.clone()),
             standbys: (old.standbys != new.standbys).then(|| new.standbys.clone()),
@@ -62,7 +68,8 @@ impl OwnChange {
             tasks,
             secrets,
             configs,
-            own_overlay,
+            tunnel,
+            overlay_networks,
             networks,
             shared: _,
             volume_moves,
@@ -72,7 +79,10 @@ impl OwnChange {
         self.tasks.apply(tasks);
         self.secrets.apply(secrets);
         self.configs.apply(configs);
-        self.overlay.apply(own_overlay);
+        if let Some((new,)) = self.tunnel {
+            *tunnel = new;
+        }
+        self.overlay_networks.apply(overlay_networks);
         self.networks.apply(networks);
         if let Some(moves) = self.volume_moves {
             *volume_moves = moves;
@@ -107,7 +117,7 @@ impl SharedChange {
         let SharedState { mesh, http_ingress, ingress_config, certificates, challenges, rbac } = new;
         Self {
             is_whole: false,
-            mesh: (old.mesh != *mesh).then(|| MeshChange::between(Some(&old.mesh), Some(mesh))),
+            mesh: MeshChange::between(&old.mesh, mesh),
             http_ingress: (old.http_ingress != *http_ingress)
                 .then(|| HttpIngressChange::between(&old.http_ingress, http_ingress)),
             ingress_config: (old.ingress_config != *ingress_config).then(|| (ingress_config.clone(),)),
@@ -136,9 +146,7 @@ impl SharedChange {
             *state = SharedState::default();
         }
         if let Some(change) = self.mesh {
-            let mut mesh = Some(std::mem::take(&mut state.mesh));
-            change.apply(&mut mesh);
-            state.mesh = mesh.unwrap_or_default();
+            change.apply(&mut state.mesh);
         }
         if let Some(change) = self.http_ingress {
             change.apply(&mut state.http_ingress);
@@ -163,13 +171,12 @@ impl SharedChange {
 mod tests {
     use super::*;
     use gantry_model::http_ingress::{HttpIngressService, HttpIngressTask};
-    use gantry_model::id::{NetworkId, NodeId, ServiceId, TaskId};
+    use gantry_model::id::{NetworkId, ServiceId, TaskId};
     use gantry_model::overlay::{
-        IngressPort, IngressState, OverlayEndpoint, OverlayNetwork, OverlayState, ServiceVip, Subnet,
-        Transport,
+        IngressPort, IngressState, OverlayEndpoint, OverlayNetwork, ServiceVip, Subnet, Transport,
     };
     use gantry_model::task::TaskState;
-    use std::net::{IpAddr, Ipv4Addr};
+    use std::net::Ipv4Addr;
 
     fn address(n: u32) -> IpAddr {
         Ipv4Addr::from(0x0a00_0000 + n).into()
@@ -222,12 +229,6 @@ mod tests {
         };
         let task =
             |n: u32| Task { id: TaskId::parse(&format!("t{n:05}")).expect("an id"), ..Task::default() };
-        let overlay = OverlayState {
-            node_id: NodeId::default(),
-            node_address: Ipv4Addr::LOCALHOST.into(),
-            networks: vec![network.into()],
-            ingress: None,
-        };
         let mesh = IngressState {
             vni: 4096,
             ports: services.clone().map(port).collect(),
@@ -240,7 +241,8 @@ mod tests {
         let shared =
             SharedState { mesh: mesh.into(), http_ingress: vec![routed.into()].into(), ..Default::default() };
         let tasks = services.map(task).map(Shared::from).collect();
-        Assignment { tasks, own_overlay: Some(overlay), shared: shared.into(), ..Assignment::default() }
+        let (tunnel, overlay_networks) = (Some((NodeId::default(), address(0))), vec![network.into()]);
+        Assignment { tasks, tunnel, overlay_networks, shared: shared.into(), ..Assignment::default() }
     }
 
     fn encode(old: &Assignment, new: &Assignment) -> Vec<u8> {

@@ -114,7 +114,8 @@ mod tests {
         secret.spec.data = (0..128)
             .map(|it| Digest::from_content(format!("{number} {round} {it}").as_bytes()).hex())
             .collect();
-        gantry_model::list::update_sorted(&mut state.certificates, &secret.id.clone(), Some(secret.into()));
+        let id = secret.id.clone();
+        gantry_model::list::update_sorted(&mut state.certificates, |it| it.id.cmp(&id), Some(secret.into()));
     }
 
     #[derive(Default)]

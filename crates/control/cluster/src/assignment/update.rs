@@ -19,7 +19,7 @@ pub struct Update {
     /// What [`shared_log::SharedLog::read`] has returned.
     pub shared: VecDeque<Bytes>,
     /// An [`OwnChange`] as JSON, or nothing.
-    pub own: VecDeque<Bytes>,
+    pub own: Bytes,
 }
 
 impl Update {
@@ -40,7 +40,7 @@ impl Update {
                 return last.take();
             }
             let shared = take(&mut self.shared, MAX_PIECE_BYTES);
-            let changes = take(&mut self.own, MAX_PIECE_BYTES - shared.len());
+            let changes = self.own.split_to(self.own.len().min(MAX_PIECE_BYTES - shared.len())).to_vec();
             let rest = if self.is_empty() { last.take()? } else { SessionMessage::default() };
             *sequence += 1;
             Some(SessionMessage {
@@ -127,7 +127,7 @@ mod tests {
         let own = serde_json::to_vec(&OwnChange::between(&Assignment::default(), &assignment)).unwrap();
         let shared = shared_log::SharedLog::default().read(&assignment.shared, None).unwrap().1.into();
         let last = SessionMessage { index: 7, ..SessionMessage::default() };
-        let messages = Update { shared, own: [own.into()].into() }.into_messages(last, &mut 0).collect();
+        let messages = Update { shared, own: own.into() }.into_messages(last, &mut 0).collect();
         (assignment, messages)
     }
 

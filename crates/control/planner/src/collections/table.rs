@@ -74,6 +74,13 @@ pub struct Changed<'t, T> {
     pub now: Option<&'t Arc<T>>,
 }
 
+impl<'t, T> Changed<'t, T> {
+    /// Returns the new object, or the old one if it was removed.
+    pub fn latest(&self) -> &'t Arc<T> {
+        self.now.or(self.before).unwrap_or_else(|| unreachable!("a change has at least one side"))
+    }
+}
+
 impl<T: Keyed> Table<T> {
     /// Returns the number of objects.
     pub fn len(&self) -> usize {

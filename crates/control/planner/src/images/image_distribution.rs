@@ -17,6 +17,7 @@ mod status;
 
 pub use crate::prefetch_gate::Prefetched;
 
+use crate::collections::relation::Relation;
 use crate::state::State;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::image_transfer::{Transfer, key};
@@ -86,9 +87,7 @@ pub type Requests = BTreeMap<String, ContainerSpec>;
 #[derive(Debug, Default)]
 pub struct Tracker {
     /// The images of the nodes that have reported.
-    images: BTreeMap<NodeId, BTreeSet<String>>,
-    /// The same by image.
-    holders: BTreeMap<String, BTreeSet<NodeId>>,
+    images: Relation<NodeId, String>,
     /// The nodes that are receiving each image.
     receivers: BTreeMap<String, BTreeMap<NodeId, Receiver>>,
     /// When a receiver has last given up on a node.
@@ -136,9 +135,9 @@ impl Tracker {
     /// Takes a node's report.
     pub fn report(&mut self, node: &NodeId, report: Report, now: Timestamp) {
         if let Some(images) = report.images {
-            self.set_images(node, images);
+            self.images.set(node, images);
         }
-        let own = self.images.get(node);
+        let own = self.images.by_key().get(node);
         for (image, receivers) in &mut self.receivers {
             let has_ended = |it: &Receiver| it.is_reported || own.is_some_and(|own| own.contains(image));
             if receivers.get(node).is_some_and(has_ended)
@@ -168,8 +167,9 @@ impl Tracker {
     /// Forgets what has expired, and decides on new copies. Returns the nodes that have new [`Requests`].
     /// `since` is when this node became the leader.
     pub fn advance(&mut self, state: &State, since: Timestamp, now: Timestamp) -> BTreeSet<NodeId> {
-        for node in Vec::from_iter(self.images.keys().filter(|node| state.node(node).is_none()).cloned()) {
-            self.set_images(&node, BTreeSet::new());
+        for node in
+            Vec::from_iter(self.images.by_key().keys().filter(|node| state.node(node).is_none()).cloned())
+        {
             self.images.remove(&node);
         }
         self.failed_at.retain(|_, at| now.duration_since(*at) < sources::FAILURE_MEMORY);
@@ -204,19 +204,6 @@ impl Tracker {
 
     /// Returns the nodes that have an image, whether or not they are available.
     fn holders<'t>(&'t self, image: &'t str) -> impl Iterator<Item = &'t NodeId> {
-        self.holders.get(image).into_iter().flatten()
-    }
-
-    fn set_images(&mut self, node: &NodeId, new: BTreeSet<String>) {
-        let old = self.images.entry(node.clone()).or_default();
-        for image in old.difference(&new) {
-            if self.holders.get_mut(image).is_some_and(|nodes| nodes.remove(node) && nodes.is_empty()) {
-                self.holders.remove(image);
-            }
-        }
-        for image in new.difference(old) {
-            self.holders.entry(image.clone()).or_default().insert(node.clone());
-        }
-        *old = new;
+        self.images.keys_of(image)
     }
 }

@@ -1,9 +1,9 @@
 //! Node assignments: a node's tasks, along with the secrets, configs and networks that they use,
 //! and the state that all nodes share.
 
-mod dependencies;
 mod diff;
 mod http_ingress;
+mod input;
 mod member;
 mod mesh;
 mod network;
@@ -20,9 +20,9 @@ pub use rbac::RbacRecords;
 pub use shared::{Audience, SharedState};
 
 use crate::cluster_volume;
+use crate::collections::relation::Relation;
 use crate::state::State;
 use crate::table::Keyed;
-use dependencies::{Dependencies, Input};
 use diff::Diff;
 use gantry_model::cluster_volume::CsiOperation;
 use gantry_model::http_ingress::HttpIngressService;
@@ -34,11 +34,13 @@ use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::volume_move::MoveAssignment;
 use gantry_model::volume_standby::StandbyAssignment;
+use input::Input;
 use network::data_address;
 use per_node::PerNode;
 use serde::{Deserialize, Serialize};
 use shared::SharedStates;
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The part of the cluster state that is sent to one node.
@@ -52,8 +54,10 @@ pub struct Assignment {
     pub secrets: Vec<Shared<Secret>>,
     /// Configs used by non-terminal tasks.
     pub configs: Vec<Shared<Config>>,
-    /// [`Self::overlay`] without the routing mesh, which is in [`Self::shared`].
-    pub own_overlay: Option<OverlayState>,
+    /// The node's ID and the address of its tunnel endpoint, once that is known.
+    pub tunnel: Option<(NodeId, IpAddr)>,
+    /// Overlay networks used by non-terminal tasks.
+    pub overlay_networks: Vec<Shared<OverlayNetwork>>,
     /// Node-local networks that the node creates for its tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<Network>,
@@ -73,7 +77,9 @@ pub struct Assignment {
 impl Assignment {
     /// Returns the overlay network state, or `None` until the node's address is known.
     pub fn overlay(&self) -> Option<OverlayState> {
-        Some(OverlayState { ingress: Some(self.shared.mesh.clone()), ..self.own_overlay.clone()? })
+        let (node_id, node_address) = self.tunnel.clone()?;
+        let (networks, ingress) = (self.overlay_networks.clone(), Some(self.shared.mesh.clone()));
+        Some(OverlayState { node_id, node_address, networks, ingress })
     }
 
     /// Returns the IDs of all tasks that may have a container on the node.
@@ -105,7 +111,8 @@ pub struct Assigner {
     volume_moves: PerNode<MoveAssignment>,
     standbys: PerNode<StandbyAssignment>,
     csi_operations: PerNode<CsiOperation>,
-    dependencies: Dependencies,
+    /// The inputs of each node's latest assignment.
+    inputs: Relation<NodeId, Input>,
     /// For each node, the log index at which its own part may have changed last.
     revisions: HashMap<NodeId, u64>,
 }
@@ -128,7 +135,7 @@ impl Assigner {
             volume_moves: PerNode::new(&state, volume_moves::by_node),
             standbys: PerNode::new(&state, crate::volume_standby::by_node),
             csi_operations: PerNode::new(&state, cluster_volume::operations),
-            dependencies: Dependencies::default(),
+            inputs: Relation::default(),
             revisions: HashMap::new(),
             state,
         }
@@ -151,22 +158,18 @@ impl Assigner {
 
         let mut nodes = BTreeSet::new();
         let networks = self.follow_networks(&diff).into_iter().map(Input::Network);
-        let secrets =
-            state.secrets().changes(old.secrets()).into_iter().filter_map(|it| it.now.or(it.before));
-        let configs =
-            state.configs().changes(old.configs()).into_iter().filter_map(|it| it.now.or(it.before));
         let may_change_repository = diff.is_cluster_changed
             || !state.resources().is_same(old.resources())
             || !state.services().is_same(old.services());
         let inputs = networks
-            .chain(secrets.map(|it| Input::Secret(it.id.clone())))
-            .chain(configs.map(|it| Input::Config(it.id.clone())))
+            .chain(diff.secrets.iter().map(|it| Input::Secret(it.latest().id.clone())))
+            .chain(diff.configs.iter().map(|it| Input::Config(it.latest().id.clone())))
             .chain(may_change_repository.then_some(Input::BackupRepository));
-        inputs.for_each(|input| nodes.extend(self.dependencies.nodes(&input).cloned()));
+        inputs.for_each(|input| nodes.extend(self.inputs.keys_of(&input).cloned()));
         nodes.append(&mut self.volume_moves.follow(state));
         nodes.append(&mut self.standbys.follow(state));
         nodes.append(&mut self.csi_operations.follow(state));
-        nodes.extend(diff.nodes.iter().filter_map(|it| it.now.or(it.before)).map(|node| node.id.clone()));
+        nodes.extend(diff.nodes.iter().map(|it| it.latest().id.clone()));
         state.indexes.by_node.differences(&old.indexes.by_node, &mut |_, before, now| {
             nodes.extend([before, now].into_iter().flatten().filter_map(|it| NodeId::parse(it.key()).ok()));
         });
@@ -175,7 +178,7 @@ impl Assigner {
                 self.revisions.insert(node.clone(), state.index());
             } else {
                 self.revisions.remove(node);
-                self.dependencies.set(node, BTreeSet::new());
+                self.inputs.remove(node);
             }
         }
         Affected { nodes, is_shared }
@@ -184,9 +187,10 @@ impl Assigner {
     /// Updates the cached networks, and returns those that may have changed.
     fn follow_networks(&mut self, diff: &Diff<'_>) -> BTreeSet<NetworkId> {
         let mut changed = diff.networks.clone();
-        let outdated = match network::Outdated::find(diff) {
-            network::Outdated::All => self.networks.keys().cloned().collect(),
-            network::Outdated::Networks(ids) => ids,
+        let outdated = if diff.is_encryption_changed() {
+            self.networks.keys().cloned().collect()
+        } else {
+            network::outdated(diff)
         };
         let changes = network::Changes::by_network(diff);
         for id in outdated.iter().chain(changes.keys().filter(|id| !outdated.contains(id))) {
@@ -234,13 +238,13 @@ impl Assigner {
         let inputs = BTreeSet::from_iter(tasks.iter().flat_map(|task| Input::of_task(task)));
         let mut assignment = Assignment {
             tasks,
+            tunnel: state.node(node).and_then(|it| Some((node.clone(), data_address(it)?))),
             shared: self.shared(self.audience(node)).clone(),
             volume_moves: self.volume_moves.for_node(node),
             standbys: self.standbys.for_node(node),
             csi_operations: self.csi_operations.for_node(node),
             ..Assignment::default()
         };
-        let mut networks = Vec::new();
         for input in &inputs {
             match input {
                 Input::Secret(id) => assignment.secrets.extend(state.secret(id).cloned().map(Shared::from)),
@@ -251,7 +255,9 @@ impl Assigner {
                     }
                     Some(_) => {
                         let cached = self.networks.entry(id.clone());
-                        networks.extend(cached.or_insert_with(|| overlay_network(state, id)).clone());
+                        assignment
+                            .overlay_networks
+                            .extend(cached.or_insert_with(|| overlay_network(state, id)).clone());
                     }
                     // It is node-local, or a task on a node that is down has outlived it.
                     None => {}
@@ -259,14 +265,7 @@ impl Assigner {
                 Input::BackupRepository => {}
             }
         }
-        let address = state.node(node).and_then(|node| data_address(node));
-        assignment.own_overlay = address.map(|node_address| OverlayState {
-            node_id: node.clone(),
-            node_address,
-            networks,
-            ingress: None,
-        });
-        self.dependencies.set(node, inputs);
+        self.inputs.set(node, inputs);
         assignment
     }
 }

@@ -3,6 +3,7 @@
 //! Every path in the rootfs is resolved with openat2(2) relative to the root's file descriptor. Later
 //! operations use the resulting file descriptor, never the path.
 
+use gantry_linux::mount::is_same_place;
 use std::{
     os::fd::{AsFd, OwnedFd},
     path::{Component, Path, PathBuf},
@@ -271,7 +272,7 @@ impl Rootfs {
     pub fn attach_at(&self, destination: &str, tree: DetachedMount, kind: MountPointKind) -> Result<OwnedFd> {
         let place = self.open_mount_point(destination, kind)?;
         self.check_reached(destination, &place)?;
-        if identity_of(place.as_fd()).is_some_and(|it| Some(it) == identity_of(self.root.as_fd())) {
+        if is_same_place(place.as_fd(), self.root.as_fd()) {
             // Init would enter the directory below the mount, which would then have no effect.
             return Err(Error::Config {
                 field: "mounts".into(),
@@ -436,13 +437,6 @@ fn check_proc(mount: &PlannedMount) -> Result<()> {
         return Ok(());
     }
     Err(inside_proc(&mount.destination))
-}
-
-/// Returns the mount ID and the inode number of a file.
-fn identity_of(file: std::os::fd::BorrowedFd<'_>) -> Option<(u64, u64)> {
-    use rustix::fs::{AtFlags, StatxFlags, statx};
-    let stat = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::INO | StatxFlags::MNT_ID).ok()?;
-    Some((stat.stx_mnt_id, stat.stx_ino))
 }
 
 fn inside_proc(destination: &str) -> Error {

@@ -64,7 +64,7 @@ fn is_lasting(state: &State, node: &Node) -> bool {
 impl Tracker {
     /// Returns how many copies each image should have. Only nodes that have reported can take one.
     pub(super) fn wanted_copies(&self, state: &State) -> usize {
-        let nodes = self.images.keys().filter_map(|id| state.node(id));
+        let nodes = self.images.by_key().keys().filter_map(|id| state.node(id));
         nodes.filter(|node| is_lasting(state, node)).take(COPIES).count().max(1)
     }
 
@@ -85,8 +85,9 @@ impl Tracker {
         since: Timestamp,
         now: Timestamp,
     ) -> BTreeSet<NodeId> {
-        let is_unheard =
-            |node: &std::sync::Arc<Node>| answers(state, &node.id) && !self.images.contains_key(&node.id);
+        let is_unheard = |node: &std::sync::Arc<Node>| {
+            answers(state, &node.id) && !self.images.by_key().contains_key(&node.id)
+        };
         let mut asked = BTreeSet::new();
         if state.nodes().len() < 2
             || now.duration_since(since) < REPORT_TIMEOUT && state.nodes().iter().any(is_unheard)
@@ -120,8 +121,12 @@ impl Tracker {
         {
             return None;
         }
-        let lacking =
-            self.images.iter().filter(|(_, own)| !own.contains(image)).filter_map(|(id, _)| state.node(id));
+        let lacking = self
+            .images
+            .by_key()
+            .iter()
+            .filter(|(_, own)| !own.contains(image))
+            .filter_map(|(id, _)| state.node(id));
         let fit = lacking.filter(|node| {
             is_ready(state, &node.id)
                 && is_lasting(state, node)

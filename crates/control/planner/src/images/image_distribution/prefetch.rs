@@ -45,7 +45,7 @@ impl Tracker {
             |own: &BTreeSet<String>| keys.iter().all(|key| key.as_ref().is_some_and(|key| own.contains(key)));
         let mut pending: BTreeSet<NodeId> =
             outdated(state, service).map(|task| task.node_id.clone()).collect();
-        pending.retain(|node| answers(state, node) && !self.images.get(node).is_some_and(has_all));
+        pending.retain(|node| answers(state, node) && !self.images.by_key().get(node).is_some_and(has_all));
         let prefetch =
             Prefetch { version: service.spec_version, spec, pending: pending.clone(), started_at: now };
         self.prefetches.insert(id.clone(), prefetch);
@@ -84,7 +84,9 @@ impl Tracker {
                 service.into_iter().flat_map(|it| outdated(state, it)).map(|task| &task.node_id).collect();
             let is_early = now.duration_since(prefetch.started_at) < REPORT_TIMEOUT;
             prefetch.pending.retain(|node| {
-                nodes.contains(node) && answers(state, node) && (is_early || self.images.contains_key(node))
+                nodes.contains(node)
+                    && answers(state, node)
+                    && (is_early || self.images.by_key().contains_key(node))
             });
             !nodes.is_empty()
         });

@@ -138,8 +138,7 @@ impl Session {
     fn updates(&self, state: &State) -> Vec<Event> {
         let mut jobs: BTreeSet<ServiceId> = BTreeSet::new();
         for changed in state.indexes.by_service.changes(&self.seen.indexes.by_service) {
-            let group = changed.now.or(changed.before);
-            jobs.extend(group.and_then(|group| ServiceId::parse(group.key()).ok()));
+            jobs.extend(ServiceId::parse(changed.latest().key()));
         }
         let report = |state: &State, job: &ServiceId| {
             super::report::report(state, &self.request.scheduler, state.service(job)?)

@@ -6,6 +6,7 @@ use crate::state::State;
 use crate::table::{Changed, Keyed};
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
 use gantry_model::node::Node;
+use gantry_model::secret::{Config, Secret};
 use std::collections::BTreeSet;
 
 /// The difference between two states. Finding it costs time only for the objects that have changed.
@@ -19,6 +20,8 @@ pub(super) struct Diff<'s> {
     pub rerouted_nodes: BTreeSet<&'s NodeId>,
     /// The networks that were written or removed.
     pub networks: BTreeSet<NetworkId>,
+    pub secrets: Vec<Changed<'s, Secret>>,
+    pub configs: Vec<Changed<'s, Config>>,
     /// The services whose backends may have changed: through the service itself or one of its tasks, or
     /// through a node or a network of these.
     pub services: BTreeSet<ServiceId>,
@@ -29,10 +32,9 @@ impl<'s> Diff<'s> {
         let nodes = new.nodes().changes(old.nodes());
         let route = |node: &Node| (node.status.state, node.status.gone, node.index, data_address(node));
         let rerouted = nodes.iter().filter(|it| it.before.map(|it| route(it)) != it.now.map(|it| route(it)));
-        let rerouted_nodes = BTreeSet::from_iter(rerouted.filter_map(|it| Some(&it.now.or(it.before)?.id)));
+        let rerouted_nodes = BTreeSet::from_iter(rerouted.map(|it| &it.latest().id));
         let networks = new.networks().changes(old.networks()).into_iter();
-        let networks =
-            BTreeSet::from_iter(networks.filter_map(|it| Some(it.now.or(it.before)?.network.id.clone())));
+        let networks = BTreeSet::from_iter(networks.map(|it| it.latest().network.id.clone()));
 
         let on_nodes = rerouted_nodes.iter().flat_map(|id| new.tasks_of_node(id));
         let on_networks = networks.iter().flat_map(|id| old.members_of(id));
@@ -48,6 +50,8 @@ impl<'s> Diff<'s> {
             nodes,
             rerouted_nodes,
             networks,
+            secrets: new.secrets().changes(old.secrets()),
+            configs: new.configs().changes(old.configs()),
             services,
         }
     }

@@ -8,6 +8,7 @@ use crate::state::State;
 use crate::subnet::address_of;
 use gantry_model::id::{NetworkId, ServiceId};
 use gantry_model::job;
+use gantry_model::list::update_sorted;
 use gantry_model::node::Node;
 use gantry_model::overlay::{IngressPort, IngressState, IngressTask, MAX_MESH_NODES, MeshNode};
 use gantry_model::service::{PublishMode, Service};
@@ -81,13 +82,10 @@ impl Mesh {
         let changes = Vec::from_iter(sides.filter(|[before, now]| before != now));
         // Remove first, because a new node may have the index of a removed one.
         for node in changes.iter().filter_map(|[before, _]| before.as_ref()) {
-            if let Ok(place) = self.state.nodes.binary_search_by_key(&node.index, |it| it.index) {
-                self.state.nodes.remove(place);
-            }
+            update_sorted(&mut self.state.nodes, |it| it.index.cmp(&node.index), None);
         }
         for node in changes.into_iter().filter_map(|[_, now]| now) {
-            let place = self.state.nodes.partition_point(|it| it.index < node.index);
-            self.state.nodes.insert(place, node);
+            update_sorted(&mut self.state.nodes, |it| it.index.cmp(&node.index), Some(node.clone()));
         }
     }
 }

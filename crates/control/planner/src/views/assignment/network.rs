@@ -14,6 +14,7 @@ use crate::status::{answers, serves};
 use crate::subnet::address_of;
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
 use gantry_model::job;
+use gantry_model::list::update_sorted;
 use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip, wireguard_address};
 use gantry_model::service::Service;
@@ -176,35 +177,25 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     })
 }
 
-/// The networks that have to be built from scratch after a change.
-pub(super) enum Outdated {
-    All,
-    Networks(BTreeSet<NetworkId>),
-}
-
-impl Outdated {
-    /// Finds the networks that were written, or that have an endpoint on a rerouted node.
-    pub fn find(diff: &Diff<'_>) -> Self {
-        if diff.is_encryption_changed() {
-            return Self::All;
-        }
-        let (state, mut ids) = (diff.new, diff.networks.clone());
-        // The endpoint of a deleted task cannot be found any more if its node is gone too.
-        let tasks = diff.rerouted_nodes.iter().flat_map(|id| diff.old.tasks_of_node(id));
-        let mut services = BTreeSet::new();
-        for task in tasks {
-            ids.extend(task.networks_attachments.iter().map(|it| it.network_id.clone()));
-            services.insert(&task.service_id);
-        }
-        let with_members = Some(&state.indexes.with_members).filter(|_| !diff.rerouted_nodes.is_empty());
-        let is_rerouted =
-            |it: &&Arc<Service>| it.members.iter().any(|it| diff.rerouted_nodes.contains(&it.node_id));
-        services.extend(state.services.listed(with_members).filter(is_rerouted).map(|it| &it.id));
-        // Whether one task serves can decide the traffic of the others, on all of the service's networks.
-        let services = services.into_iter().filter_map(|id| state.service(id));
-        ids.extend(services.flat_map(|service| networks_of(state, service)).cloned());
-        Self::Networks(ids)
+/// Returns the networks that have to be built from scratch: those that were written, or that have an endpoint
+/// on a rerouted node.
+pub(super) fn outdated(diff: &Diff<'_>) -> BTreeSet<NetworkId> {
+    let (state, mut ids) = (diff.new, diff.networks.clone());
+    // The endpoint of a deleted task cannot be found any more if its node is gone too.
+    let tasks = diff.rerouted_nodes.iter().flat_map(|id| diff.old.tasks_of_node(id));
+    let mut services = BTreeSet::new();
+    for task in tasks {
+        ids.extend(task.networks_attachments.iter().map(|it| it.network_id.clone()));
+        services.insert(&task.service_id);
     }
+    let with_members = Some(&state.indexes.with_members).filter(|_| !diff.rerouted_nodes.is_empty());
+    let is_rerouted =
+        |it: &&Arc<Service>| it.members.iter().any(|it| diff.rerouted_nodes.contains(&it.node_id));
+    services.extend(state.services.listed(with_members).filter(is_rerouted).map(|it| &it.id));
+    // Whether one task serves can decide the traffic of the others, on all of the service's networks.
+    let services = services.into_iter().filter_map(|id| state.service(id));
+    ids.extend(services.flat_map(|service| networks_of(state, service)).cloned());
+    ids
 }
 
 fn networks_of<'s>(state: &'s State, service: &'s Service) -> impl Iterator<Item = &'s NetworkId> {
@@ -212,7 +203,7 @@ fn networks_of<'s>(state: &'s State, service: &'s Service) -> impl Iterator<Item
 }
 
 /// The services and tasks of one network that differ between two cluster states. The network must not be
-/// [`Outdated`].
+/// [`outdated`].
 pub(super) struct Changes<'s> {
     old: &'s State,
     state: &'s State,
@@ -269,7 +260,7 @@ impl<'s> Changes<'s> {
         let services = self.services_of(network);
         let mut called: BTreeSet<&str> = BTreeSet::new();
         for (name, now) in &services {
-            let before = find(&seen.services, |service| service.name.cmp(name)).ok();
+            let before = seen.services.binary_search_by(|service| service.name.cmp(name)).ok();
             let before = before.map(|place| &*seen.services[place]);
             if before.map(|before| &before.aliases) != now.as_ref().map(|now| &now.aliases) {
                 called.extend(before.into_iter().chain(now).flat_map(ServiceVip::names));
@@ -289,9 +280,14 @@ impl<'s> Changes<'s> {
             self.tasks.iter().flatten().flatten().flat_map(|task| in_shared_sandbox_of(self.state, task));
         let others: Vec<&Task> = others.chain(beside).chain(self.moves()).collect();
         let mut next = OverlayNetwork::clone(seen);
-        let mut changed = replace(&mut next.services, services, |service| service.name.clone());
-        let endpoints = self.endpoints_of(id, &others, &names_of_services(&next.services));
-        changed |= replace(&mut next.endpoints, endpoints, |endpoint| endpoint.addresses.clone());
+        let mut changed = false;
+        for (name, service) in services {
+            changed |= update_sorted(&mut next.services, |it| it.name.cmp(&name), service.map(Shared::from));
+        }
+        for (addresses, endpoint) in self.endpoints_of(id, &others, &names_of_services(&next.services)) {
+            let endpoint = endpoint.map(Shared::from);
+            changed |= update_sorted(&mut next.endpoints, |it| it.addresses.cmp(&addresses), endpoint);
+        }
         if changed { next.into() } else { seen.clone() }
     }
 
@@ -343,31 +339,6 @@ impl<'s> Changes<'s> {
         endpoints.extend(now.map(|endpoint| (endpoint.addresses.clone(), Some(endpoint))));
         endpoints
     }
-}
-
-fn find<T>(list: &[Shared<T>], order: impl Fn(&T) -> std::cmp::Ordering) -> Result<usize, usize> {
-    list.binary_search_by(|item| order(item))
-}
-
-/// Applies `items` to a list that is sorted by key. A `Some` value inserts or replaces the list element with
-/// that key. A `None` value removes the element. Returns whether the list changed.
-fn replace<K: Ord, T: PartialEq>(
-    list: &mut Vec<Shared<T>>,
-    items: BTreeMap<K, Option<T>>,
-    key: impl Fn(&T) -> K,
-) -> bool {
-    let mut changed = false;
-    for (wanted, item) in items {
-        match (find(list, |there| key(there).cmp(&wanted)), item) {
-            (Ok(place), Some(item)) if *list[place] == item => continue,
-            (Ok(place), Some(item)) => list[place] = item.into(),
-            (Ok(place), None) => drop(list.remove(place)),
-            (Err(place), Some(item)) => list.insert(place, item.into()),
-            (Err(_), None) => continue,
-        }
-        changed = true;
-    }
-    changed
 }
 
 /// Appends the suffix that the team in `labels` has on a network to each of `names`.

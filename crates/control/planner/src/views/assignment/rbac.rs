@@ -6,7 +6,6 @@ use crate::state::State;
 use gantry_model::shared::Shared;
 use gantry_rbac::record::Entry;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// The access control records sent to workers. All assignments share one list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -27,18 +26,14 @@ impl PartialEq for RbacRecords {
 
 impl RbacRecords {
     pub(super) fn from_state(state: &State) -> Self {
-        let entries = state.rbac().sorted().into_iter().filter(|entry| entry.record.is_for_workers());
-        Self {
-            index: state.index(),
-            entries: entries.map(|entry| Arc::clone(entry).into()).collect::<Vec<_>>().into(),
-        }
+        let mut records = Self { index: state.index(), entries: Shared::default() };
+        records.follow(&State::default(), state);
+        records
     }
 
     /// Advances to a newer state.
     pub(super) fn follow(&mut self, old: &State, new: &State) {
-        let before = self.entries.clone();
-        follow_table(&mut self.entries, old.rbac(), new.rbac(), |entry| entry.record.is_for_workers());
-        if !self.entries.is_same(&before) {
+        if follow_table(&mut self.entries, &new.rbac().changes(old.rbac()), |it| it.record.is_for_workers()) {
             self.index = new.index();
         }
     }

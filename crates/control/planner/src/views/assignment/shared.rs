@@ -4,8 +4,10 @@ use super::diff::Diff;
 use super::http_ingress::{self, ingress_config};
 use super::mesh::Mesh;
 use super::rbac::RbacRecords;
+use crate::constraint::Constraints;
 use crate::state::State;
-use crate::table::{self, Table};
+use crate::table::Changed;
+
 use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::list::{Keyed, update_sorted};
@@ -15,7 +17,6 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_resources::Resource as _;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// A sorted list that many assignments share, as do its successive versions their unchanged items.
 type List<T> = Shared<Vec<Shared<T>>>;
@@ -51,29 +52,45 @@ pub enum Audience {
 #[derive(Debug)]
 pub(super) struct SharedStates {
     mesh: Mesh,
-    /// Everything that an ingress node could get, with the certificates and challenges in any case.
-    all: SharedState,
-    without_routes: List<HttpIngressService>,
+    routed: List<HttpIngressService>,
+    certificates: List<Secret>,
+    challenges: List<Config>,
+    rbac: RbacRecords,
+    ingress_config: Option<Shared<IngressConfig>>,
+    /// `None` if all nodes serve routes.
+    selection: Option<Selection>,
     ingress: Shared<SharedState>,
     other: Shared<SharedState>,
 }
 
+/// What is needed if only some nodes serve routes.
+#[derive(Debug)]
+struct Selection {
+    /// What these nodes meet. `None` if the constraints do not parse, which selects no node.
+    constraints: Option<Constraints>,
+    /// The routed services as the other nodes get them.
+    without_routes: List<HttpIngressService>,
+}
+
 impl SharedStates {
     pub fn new(state: &State) -> Self {
-        let routed = http_ingress::whole(state);
         let mut shared = Self {
             mesh: Mesh::new(state),
-            without_routes: Vec::from_iter(routed.iter().map(|it| Shared::from(it.without_routes()))).into(),
-            all: SharedState {
-                http_ingress: routed.into(),
-                ingress_config: ingress_config(state),
-                rbac: RbacRecords::from_state(state),
-                ..SharedState::default()
-            },
+            routed: http_ingress::whole(state).into(),
+            certificates: List::default(),
+            challenges: List::default(),
+            rbac: RbacRecords::from_state(state),
+            ingress_config: None,
+            selection: None,
             ingress: Shared::default(),
             other: Shared::default(),
         };
-        shared.follow_data(&State::default(), state);
+        let empty = State::default();
+        shared.follow_data(
+            &state.secrets().changes(empty.secrets()),
+            &state.configs().changes(empty.configs()),
+        );
+        shared.configure(state);
         shared.publish();
         shared
     }
@@ -82,39 +99,50 @@ impl SharedStates {
     pub fn follow(&mut self, diff: &Diff<'_>) -> bool {
         let Diff { old, new, .. } = diff;
         self.mesh.follow(diff);
-        self.all.rbac.follow(old, new);
-        self.follow_data(old, new);
+        self.rbac.follow(old, new);
+        self.follow_data(&diff.secrets, &diff.configs);
         if !new.resources().changes(old.resources(), IngressConfig::KIND).is_empty() {
-            self.all.ingress_config = ingress_config(new);
+            self.configure(new);
         }
         for id in &diff.services {
             let routed = new.service(id).and_then(|service| http_ingress::service(new, service));
-            let bare = routed.as_ref().map(|it| it.without_routes().into());
-            update_sorted(&mut self.without_routes, id, bare);
-            update_sorted(&mut self.all.http_ingress, id, routed.map(Shared::from));
+            if let Some(selection) = &mut self.selection {
+                let bare = routed.as_ref().map(|it| Shared::from(it.without_routes()));
+                update_sorted(&mut selection.without_routes, |it| it.id.cmp(id), bare);
+            }
+            update_sorted(&mut self.routed, |it| it.id.cmp(id), routed.map(Shared::from));
         }
         self.publish()
     }
 
-    fn follow_data(&mut self, old: &State, new: &State) {
-        let is_certificate = |it: &Secret| it.spec.labels.contains_key(CERTIFICATE_LABEL);
-        follow_table(&mut self.all.certificates, old.secrets(), new.secrets(), is_certificate);
-        let is_challenge = |it: &Config| it.spec.labels.contains_key(CHALLENGE_LABEL);
-        follow_table(&mut self.all.challenges, old.configs(), new.configs(), is_challenge);
+    fn configure(&mut self, state: &State) {
+        self.ingress_config = ingress_config(state);
+        let selecting = self.ingress_config.as_ref().filter(|it| !it.constraints.is_empty());
+        self.selection = selecting.map(|config| Selection {
+            constraints: Constraints::parse(&config.constraints).ok(),
+            without_routes: Vec::from_iter(self.routed.iter().map(|it| Shared::from(it.without_routes())))
+                .into(),
+        });
+    }
+
+    fn follow_data(&mut self, secrets: &[Changed<'_, Secret>], configs: &[Changed<'_, Config>]) {
+        follow_table(&mut self.certificates, secrets, |it| it.spec.labels.contains_key(CERTIFICATE_LABEL));
+        follow_table(&mut self.challenges, configs, |it| it.spec.labels.contains_key(CHALLENGE_LABEL));
     }
 
     /// Puts the audiences' states together, and returns whether one has changed.
     fn publish(&mut self) -> bool {
-        let mut ingress = SharedState { mesh: self.mesh.state().clone(), ..self.all.clone() };
-        if ingress.http_ingress.is_empty() {
-            (ingress.certificates, ingress.challenges) = Default::default();
-        }
         let other = SharedState {
-            mesh: ingress.mesh.clone(),
-            http_ingress: self.without_routes.clone(),
-            rbac: ingress.rbac.clone(),
+            mesh: self.mesh.state().clone(),
+            http_ingress: self.selection.as_ref().map(|it| it.without_routes.clone()).unwrap_or_default(),
+            rbac: self.rbac.clone(),
             ..SharedState::default()
         };
+        let (http_ingress, ingress_config) = (self.routed.clone(), self.ingress_config.clone());
+        let mut ingress = SharedState { http_ingress, ingress_config, ..other.clone() };
+        if !self.routed.is_empty() {
+            (ingress.certificates, ingress.challenges) = (self.certificates.clone(), self.challenges.clone());
+        }
         let mut is_changed = false;
         for (old, new) in [(&mut self.ingress, ingress), (&mut self.other, other)] {
             if *old != new {
@@ -125,13 +153,9 @@ impl SharedStates {
     }
 
     pub fn audience(&self, node: Option<&Node>) -> Audience {
-        let is_ingress =
-            |config: &Shared<IngressConfig>| node.is_some_and(|it| super::is_ingress_node(config, it));
-        if self.all.ingress_config.as_ref().is_none_or(is_ingress) {
-            Audience::Ingress
-        } else {
-            Audience::Other
-        }
+        let Some(Selection { constraints, .. }) = &self.selection else { return Audience::Ingress };
+        let is_selected = constraints.as_ref().zip(node).is_some_and(|(it, node)| it.met_by(node));
+        if is_selected { Audience::Ingress } else { Audience::Other }
     }
 
     pub fn get(&self, audience: Audience) -> &Shared<SharedState> {
@@ -142,15 +166,14 @@ impl SharedStates {
     }
 }
 
-/// Updates the list of the objects of a table that are `wanted`.
-pub(super) fn follow_table<T: Keyed + table::Keyed>(
+/// Updates the list of the objects of a table that are `wanted`, and returns whether it has changed.
+pub(super) fn follow_table<T: Keyed>(
     list: &mut List<T>,
-    old: &Table<T>,
-    new: &Table<T>,
+    changes: &[Changed<'_, T>],
     wanted: impl Fn(&T) -> bool,
-) {
-    for change in new.changes(old) {
-        let Some(key) = change.now.or(change.before).map(|it| Keyed::key(&**it)) else { continue };
-        update_sorted(list, &key, change.now.filter(|it| wanted(it)).map(|it| Arc::clone(it).into()));
-    }
+) -> bool {
+    changes.iter().fold(false, |is_changed, change| {
+        let (key, item) = (change.latest().key(), change.now.filter(|it| wanted(it)));
+        update_sorted(list, |it| it.key().cmp(&key), item.cloned().map(Shared::from)) || is_changed
+    })
 }

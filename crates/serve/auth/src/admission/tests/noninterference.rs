@@ -138,7 +138,7 @@ fn observe(state: &State) -> BTreeMap<String, Value> {
                 .iter()
                 .filter(|it| container.configs.iter().any(|own| own.config_id == it.id));
             data.extend(secrets.map(|it| it.spec.data.clone()).chain(configs.map(|it| it.spec.data.clone())));
-            let networks = assigned.own_overlay.iter().flat_map(|it| &it.networks).filter(|it| !it.ingress);
+            let networks = assigned.overlay_networks.iter().filter(|it| !it.ingress);
             let joined =
                 networks.filter(|it| task.networks_attachments.iter().any(|own| own.network_id == it.id));
             peers.extend(joined.flat_map(|it| &it.services).map(|it| it.name.clone()));
