@@ -133,9 +133,9 @@ impl Controller for GitController {
             let has_previews =
                 environments::previews(name, repository.status).any(|it| it.updated_at.is_some());
             let needs_finalizer = !trigger.is_removed || has_previews;
-            if needs_finalizer == repository.metadata.finalizers.is_empty() {
-                let mut changed = repository.raw.clone();
-                changed.metadata.finalizers = Vec::from_iter(needs_finalizer.then(|| FINALIZER.to_owned()));
+            let mut metadata = repository.metadata.clone();
+            if metadata.set_finalizer(FINALIZER, needs_finalizer) {
+                let changed = gantry_resources::RawResource { metadata, ..repository.raw.clone() };
                 step.changes.push(Change::replace(changed.into()));
             } else if needs_finalizer {
                 let last = self.checks.get(id).filter(|check| check.trigger == trigger);

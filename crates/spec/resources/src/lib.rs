@@ -49,5 +49,5 @@ pub mod volume;
 pub mod volume_move;
 pub mod volume_standby;
 
-pub use raw::{KindInfo, Metadata, RawResource, ResourceKey, WatchEvent};
+pub use raw::{Finalizers, KindInfo, Metadata, RawResource, ResourceKey, WatchEvent};
 pub use resource::{FieldError, KindSchema, Resource, Settings, from_value};

@@ -95,8 +95,42 @@ pub struct Metadata {
     pub owner: Option<ResourceKey>,
     /// The controllers that must finish their cleanup before the resource can be removed. When a controller
     /// has finished, it removes its own entry from this list.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub finalizers: Vec<String>,
+    #[serde(skip_serializing_if = "Finalizers::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub finalizers: Finalizers,
+}
+
+/// The names of the cleanups that hold a resource. [`Metadata::set_finalizer`] changes them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finalizers(Vec<String>);
+
+impl Finalizers {
+    /// Returns whether nothing holds the resource.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Metadata {
+    /// Adds or removes a controller's finalizer, and returns whether that changed anything.
+    ///
+    /// A controller stores its finalizer before it does anything that needs a cleanup, and removes it when
+    /// nothing is left. As in Kubernetes, none is added once the deletion has been requested, because the
+    /// resource may be removed at any moment.
+    pub fn set_finalizer(&mut self, name: &str, is_needed: bool) -> bool {
+        let names = &mut self.finalizers.0;
+        match (names.iter().position(|it| it == name), is_needed) {
+            (None, true) if self.deleted_at.is_none() => names.push(name.to_owned()),
+            (Some(index), false) => drop(names.remove(index)),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Returns whether the deletion has been requested, and no finalizer holds the resource any more.
+    pub fn is_finalized(&self) -> bool {
+        self.deleted_at.is_some() && self.finalizers.is_empty()
+    }
 }
 
 /// The kind and name of a resource.
@@ -141,4 +175,19 @@ pub enum WatchEvent {
     Put(RawResource),
     /// The resource was removed. This is its last known state.
     Delete(RawResource),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deleted_resource_loses_finalizers_one_by_one_and_gains_none() {
+        let mut metadata = Metadata::default();
+        assert!(metadata.set_finalizer("a", true) && metadata.set_finalizer("b", true));
+        metadata.deleted_at = Some(jiff::Timestamp::UNIX_EPOCH.into());
+        assert!(!metadata.set_finalizer("a", true) && !metadata.set_finalizer("c", true));
+        assert!(metadata.set_finalizer("a", false) && !metadata.is_finalized());
+        assert!(metadata.set_finalizer("b", false) && metadata.is_finalized());
+    }
 }

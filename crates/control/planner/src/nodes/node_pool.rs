@@ -100,8 +100,7 @@ pub fn plan(
     for ((stored, _), pool) in stored.iter().zip(pools) {
         let mut raw = stored.raw.with_status(&pool.status);
         let is_done = pool.is_removed() && pool.status.machines.is_empty();
-        raw.metadata.finalizers = Vec::from_iter((!is_done).then(|| FINALIZER.to_owned()));
-        if pool.status != *stored.status || raw.metadata.finalizers != stored.metadata.finalizers {
+        if raw.metadata.set_finalizer(FINALIZER, !is_done) || pool.status != *stored.status {
             plan.changes.push(Change::write(raw));
         }
         plan.create.extend(pool.requested);

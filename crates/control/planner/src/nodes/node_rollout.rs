@@ -55,9 +55,8 @@ pub fn request(state: &State) -> Option<Request> {
 /// Advances the rollout by at most one step. `report` is the node's latest answer to [`request`].
 pub fn plan(state: &State, report: Option<&ActionState>, now: Timestamp) -> Plan {
     let rollout = state.resources().get::<NodeRollout>(NAME);
-    let is_canceled = |metadata: &Metadata| metadata.deleted_at.is_some() && metadata.finalizers.is_empty();
     let rollout =
-        rollout.filter(|it| it.status.state == OperationState::Running && !is_canceled(it.metadata));
+        rollout.filter(|it| it.status.state == OperationState::Running && !it.metadata.is_finalized());
     let Some(rollout) = rollout else {
         return Plan::default();
     };
@@ -71,7 +70,7 @@ pub fn plan(state: &State, report: Option<&ActionState>, now: Timestamp) -> Plan
     // A canceled rollout stays until its node is back. Otherwise the next one could stop a second manager.
     let is_busy = status.active().is_some_and(NodeProgress::has_started);
     let mut raw = rollout.raw.with_status(&status);
-    raw.metadata.finalizers = Vec::from_iter(is_busy.then(|| FINALIZER.to_owned()));
+    raw.metadata.set_finalizer(FINALIZER, is_busy);
     let write = (status != *rollout.status).then(|| Change::write(raw));
     Plan { changes: Vec::from_iter(write), wake_at }
 }

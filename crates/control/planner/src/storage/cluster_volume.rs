@@ -229,14 +229,9 @@ pub(crate) fn reconcile(draft: &mut Draft<'_>) {
         }
         let is_kept = volume.metadata.deleted_at.is_none()
             || !status.is_abandoned && (status.info.is_some() || problem(&state, volume).is_none());
-        let finalizers = if is_kept && volume.metadata.deleted_at.is_some() {
-            volume.metadata.finalizers.clone()
-        } else {
-            Vec::from_iter(is_kept.then(|| FINALIZER.to_owned()))
-        };
-        if status != *volume.status || finalizers != volume.metadata.finalizers {
-            let mut record = volume.raw.with_status(&status);
-            record.metadata.finalizers = finalizers;
+        let mut metadata = volume.metadata.clone();
+        if metadata.set_finalizer(FINALIZER, is_kept) || status != *volume.status {
+            let record = gantry_resources::RawResource { metadata, ..volume.raw.with_status(&status) };
             draft.put_resource(record);
         }
     }

@@ -105,7 +105,8 @@ pub(crate) fn admit(state: &State, item: Move<'_>) -> Result<Vec<Change>> {
     let status = begin(state, item)
         .or_else(|error| refuse(format!("cannot move volume {}: {error}", item.metadata.name)))?;
     let mut resource = item.raw.with_status(&status);
-    (resource.metadata.finalizers, resource.metadata.deleted_at) = (vec![FINALIZER.to_owned()], None);
+    resource.metadata.deleted_at = None;
+    resource.metadata.set_finalizer(FINALIZER, true);
     Ok(vec![Change::force(resource.into())])
 }
 
@@ -512,9 +513,7 @@ fn transition(state: &State, item: Move<'_>, (phase, message): Next) -> Vec<RawR
     let old = item.status;
     let status = VolumeMoveStatus { phase, message, copied_bytes: 0, total_bytes: 0, ..old.clone() };
     let mut resource = item.raw.with_status(&status);
-    if !phase.is_active() {
-        resource.metadata.finalizers.clear();
-    }
+    resource.metadata.set_finalizer(FINALIZER, phase.is_active());
     let record = |name: &String| {
         let volume = old.volumes.iter().find(|volume| volume.name == Volume::name_of(name))?;
         match (old.phase, phase) {

@@ -71,7 +71,8 @@ pub(crate) fn admit(state: &State, item: Standby<'_>) -> Result<Vec<Change>> {
     }
     let mut resource = item.raw.with_status(&status);
     let metadata = &mut resource.metadata;
-    (metadata.finalizers, metadata.deleted_at) = (vec![FINALIZER.to_owned()], None);
+    metadata.deleted_at = None;
+    metadata.set_finalizer(FINALIZER, true);
     metadata.owner = Some(record.raw.key());
     Ok(vec![Change::force(resource.into())])
 }
@@ -124,7 +125,7 @@ pub(crate) fn reconcile(draft: &mut Draft<'_>) {
         let is_finished = is_removed && !status.promoting && status.outdated.is_empty();
         if status != *item.status || is_finished && !item.metadata.finalizers.is_empty() {
             let mut resource = item.raw.with_status(&status);
-            resource.metadata.finalizers.retain(|_| !is_finished);
+            resource.metadata.set_finalizer(FINALIZER, !is_finished);
             if is_removed {
                 resource.metadata.deleted_at.get_or_insert(draft.now);
             }

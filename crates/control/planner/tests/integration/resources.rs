@@ -174,8 +174,10 @@ fn a_resource_goes_with_its_owner_once_its_finalizers_are_done() {
     world.put("quota", "a", "cpu=1").unwrap();
     let owner = Some(ResourceKey::new("quota", "a"));
     world.certificate("plain", |it| it.metadata.owner.clone_from(&owner));
-    world
-        .certificate("held", |it| (it.metadata.owner, it.metadata.finalizers) = (owner, vec!["test".into()]));
+    world.certificate("held", |it| {
+        it.metadata.owner = owner;
+        it.metadata.set_finalizer("test", true);
+    });
     world.collect_garbage();
     assert!(world.resource("certificate", "plain").is_some());
     world.remove_resource("quota", "a").unwrap();
@@ -183,7 +185,7 @@ fn a_resource_goes_with_its_owner_once_its_finalizers_are_done() {
     assert_eq!(world.resource("certificate", "plain"), None);
     let mut held = world.resource("certificate", "held").unwrap().clone();
     assert!(held.metadata.deleted_at.is_some());
-    held.metadata.finalizers.clear();
+    held.metadata.set_finalizer("test", false);
     world.write(vec![Change::replace(held.into())]);
     world.collect_garbage();
     assert_eq!(world.resource("certificate", "held"), None);

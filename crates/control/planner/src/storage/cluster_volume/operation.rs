@@ -211,7 +211,7 @@ pub fn report(state: &State, node: &NodeId, operation: &CsiOperation, outcome: &
         (CsiAction::Detach, CsiOutcome::Done, _) => {
             status.publications.retain(|it| it.node_id != operation.node_id);
         }
-        (CsiAction::Delete, CsiOutcome::Done, _) => metadata.finalizers.clear(),
+        (CsiAction::Delete, CsiOutcome::Done, _) => _ = metadata.set_finalizer(super::FINALIZER, false),
         _ => {}
     }
     let mut record = volume.raw.with_status(&status);

@@ -23,12 +23,12 @@ fn act(cluster: &mut Cluster) {
             let mut new = RawResource::new(KIND, &format!("q{}", cluster.second), &settings_of("cpu=1"));
             new.metadata.id = cluster.world.ids.resource();
             new.metadata.owner = owner.map(|owner| owner.key());
-            new.metadata.finalizers.extend(cluster.one_in(3).then(|| "test".to_owned()));
+            new.metadata.set_finalizer("test", cluster.one_in(3));
             cluster.world.write(vec![Change::write(new)]);
         }
         (1, Some(old)) => cluster.world.remove_resource(KIND, &old.metadata.name).expect("it is unused"),
         (2, Some(mut old)) if old.metadata.deleted_at.is_some() => {
-            old.metadata.finalizers.clear();
+            old.metadata.set_finalizer("test", false);
             cluster.world.write(vec![Change::write(old)]);
         }
         _ => {}
