@@ -154,6 +154,10 @@ fn reads(nodes: &Nodes) {
         schedule = "@daily"
 
         [[operations]]
+        include-operation-id = "InspectOperation"
+        parameters = { operation_type = "deployment", "path.name" = "sample" }
+
+        [[operations]]
         include-operation-id = "InspectReleaseResource"
         parameters = { name = "sample.release-1" }
 

@@ -1,17 +1,19 @@
 //! What binds administrators too: references stay within a team, and access to the host needs its allowance.
 
 use crate::rbac::{Fixture, has, refused, shows, succeeds};
+use acceptance::children::ChildGuard;
 use acceptance::cluster::{WAIT_TIMEOUT, running};
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::{Value, json};
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 
 pub const CASES: &[Case<Fixture>] = &[
     case("an administrator picks up nothing that a team has created first", planted),
+    case("a team follows its own operations, for as long as it may", operations),
     full("a team uses what is shared with it, and only while it is", sharing),
     full("access to the host needs the team's allowance and the user's permission", host),
     full("a template gets nothing outside its application, even from an administrator", template),
@@ -37,6 +39,38 @@ fn member(site: &Fixture, team: &str) -> Docker {
 fn up(site: &Fixture, text: &str) -> String {
     std::fs::write(site.path("compose.yaml"), text.replace("IMAGE", IMAGE)).expect("a file");
     format!("up -f {}", site.path("compose.yaml").display())
+}
+
+fn operations(site: &Fixture) {
+    let (shop, other, root) = (member(site, "shop"), member(site, "other"), site.cli(1));
+    let health = "{test: test -f /ready, interval: 100ms, start_period: 10m, start_interval: 100ms}";
+    let file = format!("{{name: shop, services: {{web: {{image: 'IMAGE', healthcheck: {health}}}}}}}");
+    let client = ChildGuard(vec![shop.spawn(&up(site, &file))]);
+    let listed = |by: &Docker| by.ok("operation ls --format {{.Type}}/{{.Name}}={{.State}},{{.Progress}}");
+    wait::until("the container runs", WAIT_TIMEOUT, || {
+        wait::that(!root.ok("ps -q").is_empty(), "it does not")
+    });
+    drop(client);
+    assert_eq!([listed(&shop), listed(&other)], ["deployment/shop=running,0/1 services", ""]);
+    has(&other.fails("operation wait deployment shop").err, &["no such operation: deployment shop"]);
+
+    let mut stream = UnixStream::connect(shop.socket()).expect("a connection");
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a time limit");
+    stream.write_all(b"GET /gantry/operations/deployment/shop?watch=1 HTTP/1.0\r\n\r\n").expect("a request");
+    let lines = BufReader::new(stream).lines().map_while(Result::ok);
+    let mut states =
+        lines.filter_map(|line| Some(serde_json::from_str::<Value>(&line).ok()?["State"].take()));
+    assert_eq!(states.next(), Some("running".into()));
+    let mut waiter = ChildGuard(vec![root.spawn("operation wait deployment shop")]);
+    root.ok("exec shop-web-1 touch /ready");
+    assert_eq!(states.find(|state| state != "running"), Some("succeeded".into()));
+    let waited = acceptance::docker::answer(wait::finish(&mut waiter.0[0]).expect("the client ends"));
+    assert_eq!((waited.code, waited.out.trim()), (0, "deployment shop: succeeded"));
+    assert_eq!(listed(&root), "");
+
+    root.ok("team transfer shop other");
+    assert!(states.take(3).count() < 3, "the stream goes on");
+    has(&shop.fails("operation wait deployment shop").err, &["no such operation"]);
 }
 
 fn planted(site: &Fixture) {

@@ -58,6 +58,7 @@ pub mod names;
 pub mod network;
 pub mod node;
 pub mod offer;
+pub mod operation_status;
 pub mod overlay;
 pub mod plan;
 pub mod platform;

@@ -30,6 +30,7 @@ pub mod member;
 pub mod migrate;
 pub mod network;
 pub mod node;
+pub mod operation;
 pub mod plan;
 pub mod playground;
 pub mod plugin;
@@ -182,6 +183,9 @@ pub enum Command {
     /// List, inspect and remove Gantry-specific cluster objects
     #[command(subcommand)]
     Resource(resource::Resource),
+    /// List and follow long operations, such as deployments and volume moves
+    #[command(subcommand)]
+    Operation(operation::Operation),
     /// Manage maintenance windows (scheduled node drains)
     #[command(subcommand)]
     Maintenance(maintenance::Maintenance),
@@ -342,6 +346,7 @@ impl Command {
             Command::Token(command) => command.run(context).await,
             Command::Socket(command) => command.run(context).await,
             Command::Resource(command) => command.run(context).await,
+            Command::Operation(command) => command.run(context).await,
             Command::Quota(command) => command.run(context).await,
             Command::Maintenance(command) => command.run(context).await,
             Command::Fault(command) => command.run(context).await,

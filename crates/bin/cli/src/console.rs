@@ -39,6 +39,9 @@ impl Frontend for Console {
                 statuses.get_or_insert_default().set(name, message, is_done);
             }
             Event::Status { name, message, .. } => json::message(&format!("{name}: {message}")),
+            Event::Progress { name, progress } => {
+                statuses.iter().for_each(|it| it.set_progress(name, progress))
+            }
             Event::Operation { operation, status, kind, name } if is_json => {
                 json::operation(operation, status, kind, name);
             }

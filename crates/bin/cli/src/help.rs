@@ -21,8 +21,8 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Cluster Commands",
-        "cluster config fault ingress live-migrate maintenance node qos-class quota resource secret service \
-         swarm",
+        "cluster config fault ingress live-migrate maintenance node operation qos-class quota resource \
+         secret service swarm",
     ),
     ("Access Control Commands", "audit can-i group provider role socket team token user whoami"),
 ];

@@ -1,4 +1,4 @@
-//! Progress display for pulls, pushes and volume moves. Draws bars on a terminal and prints plain lines when
+//! Progress display for pulls and pushes. Draws bars on a terminal and prints plain lines when
 //! output is redirected.
 
 use crate::client::frames::{Documents, error_of};
@@ -76,7 +76,7 @@ impl View {
     }
 
     /// Shows an object's status, with a progress bar if `total` (in bytes) is nonzero.
-    pub fn step(&mut self, id: &str, status: &str, current: u64, total: u64) {
+    fn step(&mut self, id: &str, status: &str, current: u64, total: u64) {
         if self.bars.is_some() && !id.is_empty() && !is_pull_heading(status) {
             return self.bar(id, status, current, total);
         }

@@ -356,7 +356,7 @@ async fn serve_until_shutdown(
     }
     let authorizer = Arc::clone(&daemon.authorizer);
     let server = Server {
-        router: gantry_api_server::router(Arc::clone(daemon)),
+        router: gantry_api_server::router(Arc::clone(daemon), stop.clone()),
         accepts_tokens: Arc::new(move || gantry_auth::has_users(&authorizer)),
         tasks: tasks.clone(),
     };

@@ -5,6 +5,9 @@
 
 pub mod connect;
 pub mod frames;
+mod watch;
+
+pub use watch::Watch;
 
 use crate::error::{Error, Result};
 use crate::host::Host;

@@ -176,6 +176,14 @@ impl Error {
         }
     }
 
+    /// Returns whether the daemon or the leader is unavailable, as during a restart or an election.
+    pub fn is_unavailable(&self) -> bool {
+        matches!(
+            self.innermost(),
+            Self::Connect { .. } | Self::Http { .. } | Self::Daemon { status: 500.., .. }
+        )
+    }
+
     /// Returns whether the daemon responded with 404 Not Found.
     pub fn is_not_found(&self) -> bool {
         matches!(self.innermost(), Error::Daemon { status: 404, .. })

@@ -27,6 +27,8 @@ pub enum Event<'a> {
     Warning(&'a str),
     /// The new state of the service, node or image `name`, as one line.
     Status { name: &'a str, message: &'a str, is_done: bool },
+    /// How far the operation `name` has come. It follows a `Status`, and is only drawn on a terminal.
+    Progress { name: &'a str, progress: gantry_model::operation_status::OperationProgress },
     /// A change to an object. `kind` is `Service`, `Network`, `Volume` or `Image`. Unlike the other events,
     /// it is meant for programs.
     Operation { operation: Operation, status: Status, kind: &'a str, name: &'a str },

@@ -10,25 +10,23 @@ use crate::event::{Operation, Status};
 use crate::json::JsonPath;
 use crate::units;
 use gantry_api::error::{ErrorKind, ObjectKind, RefusedObject};
+use gantry_client::client::Watch;
 use gantry_compose::application::LABEL_KEY;
 use gantry_compose::{Locations, Project};
 use gantry_endpoints::applications::{
     CancelDeployment, CheckDeployment, GetSecretKey, InspectApplication, SubmitDeployment,
 };
+use gantry_model::operation_status::OperationState;
 use gantry_model::pull_auth::PullAuth;
 use gantry_model::secret::DataSpec;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ObjectName, ServiceChange};
-use gantry_resources::application::{
-    ApplicationStatus, DeploymentState, DeploymentStatus, Failure, SecretKey, Stage,
-};
+use gantry_resources::application::{ApplicationStatus, DeploymentStatus, Failure, SecretKey, Stage};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Minimum and maximum polling interval. The interval grows with the deployment's duration.
-const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(200)];
-/// How long to keep polling while the managers are unavailable, for example during a leader election.
-const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a request is repeated while a removal is in its way.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of bytes of secret and config data in one request. This is half of the daemon's limit.
 const MAX_DATA_SIZE: usize = 4 << 20;
 
@@ -75,14 +73,11 @@ impl<'a> Deployments<'a> {
     }
 
     async fn status(&self) -> Result<ApplicationStatus> {
-        match self.context.client.call(InspectApplication { name: self.name.into() }).await {
-            Err(error) if error.is_not_found() => Ok(ApplicationStatus::default()),
-            other => other,
-        }
+        or_absent(self.context.client.call(InspectApplication { name: self.name.into() }).await)
     }
 
-    async fn poll(&self) -> Result<ApplicationStatus> {
-        retry_unavailable(async || self.status().await).await
+    fn watch(&self) -> Watch<'a, ApplicationStatus> {
+        self.context.client.watch(InspectApplication { name: self.name.into() })
     }
 
     /// Returns the number of deployments that were submitted so far.
@@ -115,7 +110,7 @@ impl<'a> Deployments<'a> {
                 if !std::mem::replace(&mut has_said, true) {
                     self.context.notice(format!("waiting because {message}"));
                 }
-                tokio::time::sleep(POLL_INTERVALS[1]).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             previous = message;
         }
@@ -127,6 +122,7 @@ impl<'a> Deployments<'a> {
     /// If a deployment is running, `if_running` selects whether to wait for it, cancel it or return an error.
     pub async fn idle(&self, if_running: IfRunning) -> Result<u64> {
         let (name, mut status, mut has_said) = (self.name, self.status().await?, false);
+        let mut watch = self.watch();
         while let Some(running) = status.running() {
             let (user, ago) =
                 (&running.user, units::ago(Timestamp::now(), Some(running.started_at)).to_lowercase());
@@ -138,6 +134,8 @@ impl<'a> Deployments<'a> {
                 }
                 IfRunning::Cancel => {
                     self.context.client.call(CancelDeployment { name: name.into() }).await?;
+                    // The old watch may have versions from before the cancellation.
+                    watch = self.watch();
                     self.context
                         .notice(format!("canceled the deployment of {name} that {user} started {ago}"));
                 }
@@ -148,10 +146,9 @@ impl<'a> Deployments<'a> {
                              that deployment instead of waiting, run `gantry up --replace`"
                         ));
                     }
-                    tokio::time::sleep(POLL_INTERVALS[1]).await;
                 }
             }
-            status = self.poll().await?;
+            status = or_absent(watch.next().await)?;
         }
         Ok(status.generation())
     }
@@ -228,7 +225,7 @@ impl<'a> Deployments<'a> {
             error = self.context.frontend.interrupted() => Err(error),
         };
         let ended = ended.inspect_err(|_| self.context.notice("If the deployment is still running, the managers will finish it. Run `gantry releases` to see the result."))?;
-        if ended.state != DeploymentState::Succeeded {
+        if ended.state != OperationState::Succeeded {
             drop(report);
             let error = self.explain(&ended).await;
             if submitted.moves_ports {
@@ -291,11 +288,13 @@ impl<'a> Deployments<'a> {
         report: &mut Report,
         transfers: &mut Transfers<'_>,
     ) -> Result<DeploymentStatus> {
-        let (begun, mut shown, mut data) = (Instant::now(), None, "");
+        let (mut watch, mut data) = (self.watch(), "");
         loop {
-            let polled_at = Instant::now();
-            let (status, ()) = tokio::join!(self.poll(), transfers.show(report));
-            let found = status?.deployments.into_iter().find(|it| it.generation == generation);
+            let status = tokio::select! {
+                status = watch.next() => or_absent(status)?,
+                never = transfers.show(report) => match never {},
+            };
+            let found = status.deployments.into_iter().find(|it| it.generation == generation);
             let deployment = found.ok_or_else(|| {
                 Error::Stream(format!(
                     "the deployment of {} was canceled because the application was removed or deployed again{data}",
@@ -305,27 +304,10 @@ impl<'a> Deployments<'a> {
             if deployment.stage.replaces_data() {
                 data = ". Its data may have been rolled back. The newer data is then in volumes and paths named *.replaced-ID";
             }
-            let step = match deployment.stage {
-                Stage::Snapshot => Some("taking a snapshot of the data"),
-                Stage::CopyData => Some("copying the snapshot"),
-                Stage::StopServices | Stage::SwapData => Some("stopping the services to replace their data"),
-                Stage::RevertData => Some("putting the previous data back"),
-                Stage::ReleasePorts | Stage::AcquirePorts | Stage::Services => None,
-            };
-            if let Some(step) = step.filter(|step| shown.replace(*step) != Some(*step)) {
-                self.context.progress(step);
-            }
-            deployment.down_nodes.iter().for_each(|host| {
-                report.say(host, "is down. The node's containers will start when the node reconnects", true)
-            });
-            deployment
-                .progress
-                .iter()
-                .for_each(|(key, progress)| report.say(key, &progress.message, progress.done));
-            if deployment.state != DeploymentState::Running {
+            report.show(&deployment.operation(self.name));
+            if deployment.state.has_ended() {
                 return Ok(deployment);
             }
-            pause(begun, polled_at).await;
         }
     }
 
@@ -406,6 +388,11 @@ impl<'a> Deployments<'a> {
     }
 }
 
+/// Treats an application that does not exist as one without deployments.
+fn or_absent(status: Result<ApplicationStatus>) -> Result<ApplicationStatus> {
+    status.or_else(|error| if error.is_not_found() { Ok(ApplicationStatus::default()) } else { Err(error) })
+}
+
 fn key_of<'d>(all: &'d [DataSpec], name: &str) -> Option<&'d String> {
     all.iter().find(|it| it.name == name)?.labels.get(LABEL_KEY)
 }
@@ -423,28 +410,6 @@ pub fn omit_large_contents(secrets: &mut [DataSpec], configs: &mut [DataSpec]) -
         (size > MAX_DATA_SIZE).then(|| Contents { secrets: secrets.to_vec(), configs: configs.to_vec() })?;
     secrets.iter_mut().chain(configs).for_each(|it| it.data.clear());
     Some(contents)
-}
-
-/// Repeats a request while the managers are unavailable, for example during a leader election or daemon
-/// restart.
-pub async fn retry_unavailable<T>(request: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let begun = Instant::now();
-    loop {
-        match request().await {
-            Err(Error::Daemon { status: 500.., .. } | Error::Connect { .. } | Error::Http { .. })
-                if begun.elapsed() < UNAVAILABLE_TIMEOUT =>
-            {
-                tokio::time::sleep(POLL_INTERVALS[1]).await;
-            }
-            other => return other,
-        }
-    }
-}
-
-/// Waits until the next poll of an operation that started at `begun` is due.
-pub async fn pause(begun: Instant, polled_at: Instant) {
-    let interval = (begun.elapsed() / 10).clamp(POLL_INTERVALS[0], POLL_INTERVALS[1]);
-    tokio::time::sleep(interval.saturating_sub(polled_at.elapsed())).await;
 }
 
 /// Summarizes the services that a deployment created, updated and removed.

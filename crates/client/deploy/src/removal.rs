@@ -1,6 +1,6 @@
 //! Removes an application or some of its services. The managers do the work, and the client follows it.
 
-use super::deployment::{Deployments, IfRunning, pause, retry_unavailable};
+use super::deployment::{Deployments, IfRunning};
 use super::report::Report;
 use super::{grace_period, preview, project};
 use crate::context::Context;
@@ -10,9 +10,10 @@ use crate::json::JsonPath;
 use gantry_compose::Project;
 use gantry_compose::application::is_generated;
 use gantry_endpoints::applications::{InspectRemoval, RemoveApplication};
+use gantry_model::operation_status::OperationState;
 use gantry_model::task_volume::ANONYMOUS_LABEL;
 use gantry_resources::application::api::{DeployRequest, ObjectName};
-use gantry_resources::removal::{RemovalProgress, RemovalRequest, RemovalState, VolumePolicy, WaitingFor};
+use gantry_resources::removal::{RemovalProgress, RemovalRequest, VolumePolicy, WaitingFor};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -88,17 +89,17 @@ pub async fn run(name: &str, options: Options<'_>, context: &Context) -> Result<
     for kept in first.kept.union(&last.kept) {
         context.warn(format!("{} was not removed because {}", kept.object, kept.reason()));
     }
-    let waiting = last.waiting.iter().map(|it| format!("node {} {}", it.node, describe(it)));
+    let waiting = last.waiting.iter().map(|it| format!("node {} {}", it.node, it.step().message));
     let waiting = Vec::from_iter(waiting).join("; ");
     match last.state {
-        RemovalState::Finished => Ok(()),
+        OperationState::Succeeded => Ok(()),
         // Containers on a node that is down get no traffic, but data that still exists must not be reported
         // as deleted.
-        RemovalState::Blocked if last.waiting.iter().all(|it| it.volumes.is_empty()) => {
+        OperationState::Blocked if last.waiting.iter().all(|it| it.volumes.is_empty()) => {
             context.warn(format!("{waiting}. The removal continues when the node returns"));
             Ok(())
         }
-        RemovalState::Blocked | RemovalState::Running => Err(Error::Stream(format!(
+        _ => Err(Error::Stream(format!(
             "the removal of {name} has not finished: {waiting}. The managers continue it. To see its \
              progress, run this command again"
         ))),
@@ -118,7 +119,8 @@ fn external_objects(project: &Project) -> impl Iterator<Item = ObjectName> {
         .chain(configs.map(|it| ObjectName::Config(it.name.clone())))
 }
 
-/// Polls a removal until it has finished, needs a node that is down, or has made no progress for `deadline`.
+/// Follows a removal until it has finished, needs a node that is down, or has made no progress for
+/// `deadline`.
 async fn follow(
     mut progress: RemovalProgress,
     deadline: Duration,
@@ -126,17 +128,15 @@ async fn follow(
     context: &Context,
 ) -> Result<RemovalProgress> {
     let (begun, mut changed_at, mut shown) = (Instant::now(), Instant::now(), BTreeSet::new());
-    while progress.state == RemovalState::Running && changed_at.elapsed() < deadline {
-        let (polled_at, name) = (Instant::now(), &progress.name);
-        let next = match retry_unavailable(async || {
-            context.client.call(InspectRemoval { name: name.clone() }).await
-        })
-        .await
-        {
-            Err(error) if error.is_not_found() => {
+    let mut watch = context.client.watch(InspectRemoval { name: progress.name.clone() });
+    while progress.state == OperationState::Running && changed_at.elapsed() < deadline {
+        // A removal that has become slow is reported even if nothing changes.
+        let next = match tokio::time::timeout(SLOW_THRESHOLD, watch.next()).await {
+            Ok(Err(error)) if error.is_not_found() => {
+                let name = progress.name;
                 return Err(Error::Stream(format!("removal {name} was canceled, or its result has expired")));
             }
-            next => next?,
+            next => next.unwrap_or_else(|_| Ok(progress.clone()))?,
         };
         if next.waiting != progress.waiting {
             changed_at = Instant::now();
@@ -144,30 +144,15 @@ async fn follow(
         progress = next;
         let is_slow = |it: &&WaitingFor| !it.tasks.is_empty() || !it.error.is_empty();
         for waiting in progress.waiting.iter().filter(is_slow).filter(|_| begun.elapsed() > SLOW_THRESHOLD) {
-            report.say(&format!("node {}", waiting.node), &describe(waiting), false);
+            let step = waiting.step();
+            report.say(&step.name, &step.message, false);
             shown.insert(waiting.node.clone());
         }
         for node in shown.extract_if(.., |node| progress.waiting.iter().all(|it| it.node != *node)) {
             report.say(&format!("node {node}"), "done", true);
         }
-        if progress.state == RemovalState::Running {
-            pause(begun, polled_at).await;
-        }
     }
     Ok(progress)
-}
-
-/// Describes what remains on a node, as in "is down, and still has task shop_web.1".
-fn describe(WaitingFor { is_down, tasks, volumes, error, .. }: &WaitingFor) -> String {
-    let tasks = tasks.iter().map(|task| format!("task {task}"));
-    let left =
-        Vec::from_iter(tasks.chain(volumes.iter().map(|volume| format!("volume {volume}")))).join(", ");
-    match (is_down, error.is_empty()) {
-        (true, _) => format!("is down, and still has {left}"),
-        (false, false) => format!("could not be cleaned up: {error}"),
-        (false, true) if left.is_empty() => "is being cleaned up".to_owned(),
-        (false, true) => format!("still has {left}"),
-    }
 }
 
 /// Implements `--renew-anon-volumes`. Removes every service that mounts an anonymous volume, either directly

@@ -1,7 +1,9 @@
-//! The status lines of a deployment: one for each service, node or image.
+//! The progress display of long operations: one status line for each service, node or image.
 
 use crate::context::Context;
 use crate::event::Event;
+use gantry_model::operation_status::OperationStatus;
+use gantry_resources::node_rollout::NAME as SINGLETON;
 use std::collections::BTreeMap;
 
 /// Reports changed statuses, and ends them when it is dropped.
@@ -14,6 +16,23 @@ impl Report {
     /// Creates a report, which is silent if the context is quiet.
     pub fn new(context: &Context) -> Self {
         Self { context: context.clone(), messages: BTreeMap::new() }
+    }
+
+    /// Reports what has changed in an operation. The caller reports how it has ended.
+    pub fn show(
+        &mut self,
+        OperationStatus { r#type, name, state, message, progress, steps }: &OperationStatus,
+    ) {
+        let name = &if name == SINGLETON { r#type.to_string() } else { format!("{type} {name}") };
+        steps.iter().for_each(|step| self.say(&step.name, &step.message, step.is_done));
+        if !state.has_ended() && !message.is_empty() {
+            self.say(name, message, false);
+            if let Some(progress) = progress.filter(|_| !self.context.is_quiet) {
+                self.context.frontend.show(Event::Progress { name, progress });
+            }
+        } else if self.messages.contains_key(name) {
+            self.say(name, state.as_str(), state.has_ended());
+        }
     }
 
     /// Reports the status of `name`, unless it is unchanged.

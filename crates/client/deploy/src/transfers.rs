@@ -6,6 +6,7 @@ use crate::units;
 use gantry_endpoints::images::ListDistributedImages;
 use gantry_model::image_transfer::{DistributedImage, TransferStatus};
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 /// Nodes report once a second, and most deployments end before the first update.
@@ -30,9 +31,12 @@ impl<'a> Transfers<'a> {
         Self { application, context, updated_at: Instant::now(), shown: BTreeSet::new() }
     }
 
-    /// Updates the lines, unless that was done a moment ago.
-    pub async fn show(&mut self, report: &mut Report) {
-        if self.updated_at.elapsed() >= INTERVAL {
+    /// Keeps updating the lines. This method is cancel safe.
+    pub async fn show(&mut self, report: &mut Report) -> Infallible {
+        loop {
+            tokio::time::sleep_until((self.updated_at + INTERVAL).into()).await;
+            // An update that is canceled counts too, or a busy deployment would cause a flood of requests.
+            self.updated_at = Instant::now();
             self.update(report).await;
         }
     }

@@ -95,7 +95,7 @@ impl Frontend for JsonLines {
                 Update::End => build_progress::warnings(record),
                 Update::Failure(excerpt) => build_progress::failures(record, FAILURE_TAIL_LINES) + excerpt,
             },
-            Event::Pull { .. } | Event::Operation { .. } | Event::End => return,
+            Event::Pull { .. } | Event::Operation { .. } | Event::Progress { .. } | Event::End => return,
         };
         if !text.is_empty() {
             emit(worker::Event::Log(text));

@@ -76,7 +76,7 @@ pub use stateful::{backup, member, plan_spec, recovery};
 pub use storage::{cluster_volume, volume, volume_move, volume_standby};
 pub use store::{change, ids, index, init, object, resource, settings, state};
 pub use tenancy::{offer, qos_class, team};
-pub use views::{assignment, silence, status, usage};
+pub use views::{assignment, operations, silence, status, usage};
 pub use workloads::{application, autoscaler, fault, job, live_migration, schedule};
 
 use images::prefetch_gate;

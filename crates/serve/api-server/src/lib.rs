@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `routes` | The handlers, with one submodule per resource |
 //! | `routing` | Type-erased routing and typed endpoints |
+//! | `watch` | `?watch=1` on any `GET` request |
 //! | `cluster` | Cluster data for `/info` and the network handlers |
 //! | `live_migration` | Coordination of live migrations on a manager |
 //! | `relays`, `subscriptions` | State for attached clients and external schedulers |
@@ -28,6 +29,7 @@ mod relays;
 mod routes;
 mod routing;
 mod subscriptions;
+mod watch;
 
 pub use daemon::{ApiSettings, Daemon, HandlerState};
 pub use routes::{openapi, router};

@@ -39,6 +39,7 @@ mod maintenance;
 mod migration;
 mod networks;
 mod nodes;
+mod operations;
 mod plans;
 mod plugins;
 mod qos_classes;
@@ -69,9 +70,10 @@ use gantry_planner::kinds::KINDS;
 use http::header;
 use serde_json::Value;
 use std::sync::{Arc, LazyLock};
+use tokio_util::sync::CancellationToken;
 
-/// Builds the daemon's API router, including the authentication and authorization middleware.
-pub fn router(daemon: Arc<Daemon>) -> Router {
+/// Builds the daemon's API router, including the authentication and authorization middleware. Watches end with `stop`.
+pub fn router(daemon: Arc<Daemon>, stop: CancellationToken) -> Router {
     let routes = table()
         .router
         .route_layer(middleware::from_fn_with_state(Arc::clone(&daemon.authorizer), guard::decide))
@@ -89,6 +91,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
     };
     routes
         .layer(middleware::from_fn_with_state(Arc::clone(&daemon.authorizer), guard::identify))
+        .layer(middleware::from_fn_with_state((Arc::clone(&daemon), stop), crate::watch::serve))
         .with_state(daemon)
 }
 
@@ -123,6 +126,7 @@ fn table() -> Routes {
         .merge(ingress_config::routes())
         .merge(qos_classes::routes())
         .merge(resources::routes())
+        .merge(operations::routes())
         .merge(bound_volumes::routes())
         .merge(quotas::routes())
         .merge(maintenance::routes())

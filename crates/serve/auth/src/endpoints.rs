@@ -195,6 +195,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ),
     // Each kind of resource has its own RBAC kind.
     ("GET /gantry/resources /gantry/resources/{kind} /gantry/resources/{kind}/{name}", Nothing),
+    ("GET /gantry/operations /gantry/operations/{operation_type}/{name}", Nothing),
     ("PUT /gantry/resources/{kind}/{name}", Handler),
     ("DELETE /gantry/resources/{kind}/{name}", Handler),
     ("POST /gantry/upgrade/finalize", All(Update, Kind::Swarm)),

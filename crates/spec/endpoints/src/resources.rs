@@ -6,6 +6,7 @@ use gantry_api::filters::Filters;
 use gantry_model::id::NodeId;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::node::WindowView;
+use gantry_model::operation_status::OperationStatus;
 use gantry_model::qos_class::QosClassSpec;
 use gantry_model::team::QuotaStatus;
 use gantry_resources::{KindInfo, RawResource, Settings};
@@ -54,6 +55,17 @@ endpoints! {
         /// The resource name.
         name: String,
     } -> 204 Empty;
+
+    /// Lists the long operations that are running or blocked, and that the client may see.
+    ListOperations: GET "/gantry/operations" {} -> 200 Json<Vec<OperationStatus>>;
+
+    /// Returns the status of a long operation, even after it has ended. With `watch=1`, streams its changes.
+    InspectOperation: GET "/gantry/operations/{operation_type}/{name}" {
+        /// The type of the operation, such as `deployment`.
+        operation_type: String,
+        /// The name of the operation.
+        name: String,
+    } -> 200 Json<OperationStatus>;
 
     /// Checks the shared middlewares of an ingress configuration, without storing it.
     CheckIngressConfig: POST "/gantry/ingress/check" {} body(IngressConfig) -> 200 Json<IngressCheck>;

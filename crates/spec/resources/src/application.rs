@@ -11,7 +11,7 @@ mod status;
 
 pub use compare::{is_other_mode, is_unchanged};
 pub use labels::{give_containers, stored_dependencies, take_containers};
-pub use status::{ApplicationStatus, DeploymentState, DeploymentStatus, Failure, Progress, Stage};
+pub use status::{ApplicationStatus, DeploymentStatus, Failure, Progress, Stage};
 
 use crate::snapshot::DataSnapshot;
 use crate::{FieldError, Metadata, Resource, from_value};

@@ -3,6 +3,7 @@
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::digest::Digest;
 use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::operation_status::OperationState;
 use gantry_model::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -65,19 +66,6 @@ pub enum ActionState {
     Succeeded,
     /// The action has failed, for this reason.
     Failed(String),
-}
-
-/// Whether an operation that consists of many steps has finished.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum OperationState {
-    /// Steps remain.
-    #[default]
-    Running,
-    /// All steps have succeeded.
-    Succeeded,
-    /// A step has failed, and no further steps start.
-    Failed,
 }
 
 /// The progress of a rollout.

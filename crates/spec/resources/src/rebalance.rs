@@ -1,8 +1,9 @@
 //! A request to spread the tasks of stateless services evenly over the nodes.
 
-use crate::node_rollout::{OperationState, check_operation};
+use crate::node_rollout::check_operation;
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::id::{ServiceId, TaskId};
+use gantry_model::operation_status::OperationState;
 use gantry_model::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

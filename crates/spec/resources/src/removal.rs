@@ -6,6 +6,7 @@
 use crate::application::api::ObjectName;
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId};
+use gantry_model::operation_status::{OperationState, OperationStep};
 use gantry_model::team::team_of;
 use gantry_model::time::Time;
 use schemars::JsonSchema;
@@ -249,22 +250,9 @@ pub struct RemovalProgress {
     /// The nodes that the removal waits for.
     pub waiting: Vec<WaitingFor>,
     /// How far the removal has come.
-    pub state: RemovalState,
+    pub state: OperationState,
     /// The longest stop grace period of the services, in seconds. Only the first response has it.
     pub grace_period: u64,
-}
-
-/// How far a removal has come.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum RemovalState {
-    /// The removal is in progress.
-    Running,
-    /// The rest of the work needs nodes that are down.
-    Blocked,
-    /// Nothing remains to be done.
-    #[default]
-    Finished,
 }
 
 /// What a removal waits for on one node.
@@ -281,6 +269,23 @@ pub struct WaitingFor {
     pub volumes: Vec<String>,
     /// Why the last attempt failed; empty if none has.
     pub error: String,
+}
+
+impl WaitingFor {
+    /// Describes what remains on the node, as in "is down, and still has task shop_web.1".
+    pub fn step(&self) -> OperationStep {
+        let Self { node, is_down, tasks, volumes, error } = self;
+        let tasks = tasks.iter().map(|task| format!("task {task}"));
+        let left =
+            Vec::from_iter(tasks.chain(volumes.iter().map(|volume| format!("volume {volume}")))).join(", ");
+        let message = match (is_down, error.is_empty()) {
+            (true, _) => format!("is down, and still has {left}"),
+            (false, false) => format!("could not be cleaned up: {error}"),
+            (false, true) if left.is_empty() => "is being cleaned up".to_owned(),
+            (false, true) => format!("still has {left}"),
+        };
+        OperationStep::new(format!("node {node}"), message, false)
+    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use crate::client::Call;
 use crate::command::node::update::bound_services;
+use crate::command::operation;
 use crate::command::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -10,20 +11,17 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use gantry_endpoints::cluster::UploadPackage;
+use gantry_endpoints::resources::InspectOperation;
 use gantry_model::digest::Digest;
 use gantry_model::duration;
-use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
+use gantry_model::operation_status::{OperationState, OperationStatus, OperationType};
 use gantry_resources::constraint::Constraints;
-use gantry_resources::node_rollout::{NAME, NodeAction, NodeRollout, NodeRolloutStatus, OperationState};
-use std::collections::BTreeMap;
+use gantry_resources::node_rollout::{NAME, NodeAction, NodeRollout};
 use std::path::PathBuf;
 use std::time::Duration;
 
 const PARALLEL_UPLOADS: usize = 8;
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the managers may be unavailable before a command stops following an operation.
-const MAX_OUTAGE: Duration = Duration::from_secs(600);
 
 /// Subcommands of `gantry cluster`.
 #[derive(Debug, Subcommand)]
@@ -161,57 +159,33 @@ pub async fn cancel<R: gantry_resources::Resource>(context: &Context) -> Result<
     Ok(())
 }
 
-/// Reads an operation that outlives restarts of the managers, including the one that the client talks to.
-pub async fn poll<R: gantry_resources::Resource>(context: &Context) -> Result<(R, R::Status)> {
-    let started = std::time::Instant::now();
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        match resource::get::<R>(NAME, context).await {
-            Ok(found) => return found.ok_or_else(|| Error::Stream(format!("the {} was canceled", R::NOUN))),
-            Err(error) if started.elapsed() > MAX_OUTAGE => return Err(error),
-            Err(error) if matches!(error.innermost(), Error::Daemon { status, .. } if *status < 500) => {
-                return Err(error);
-            }
-            Err(_) => {}
-        }
-    }
-}
-
 async fn report(follow: bool, context: &Context) -> Result<()> {
-    let Some(mut current) = resource::get::<NodeRollout>(NAME, context).await? else {
+    let Some((spec, _)) = resource::get::<NodeRollout>(NAME, context).await? else {
         table::line("No upgrade or reboot is in progress.");
         return Ok(());
     };
-    let nodes: Vec<Node> = context.client.get("/nodes").await?;
-    let names: BTreeMap<NodeId, String> =
-        nodes.into_iter().map(|it| (it.id, it.description.hostname)).collect();
-    let (mut printed, mut last_message) = (0, String::new());
-    loop {
-        let (spec, NodeRolloutStatus { state, done, message, .. }) = current;
-        let (name, total) = (spec.action.name(), spec.nodes.len());
-        for (index, id) in done.iter().enumerate().skip(printed) {
-            let node = names.get(id).map_or(id.as_str(), String::as_str);
-            table::line(&format!("node {node}: done ({} of {total})", index + 1));
+    let r#type = OperationType::NodeRollout;
+    let OperationStatus { state, message, steps, .. } = if follow {
+        operation::wait(r#type, NAME, context).await?
+    } else {
+        let status = context
+            .client
+            .call(InspectOperation { operation_type: r#type.to_string(), name: NAME.into() })
+            .await?;
+        status.steps.iter().for_each(|it| table::line(&format!("{}: {}", it.name, it.message)));
+        status
+    };
+    let (name, done, total) = (spec.action.name(), steps.len(), spec.nodes.len());
+    match state {
+        OperationState::Succeeded => table::line(&format!("The {name} has finished.")),
+        OperationState::Running if message.is_empty() => table::line(&format!("The {name} is running.")),
+        OperationState::Running => table::line(&message),
+        _ => {
+            return Err(Error::Stream(format!(
+                "the {name} stopped after {done} of {total} nodes: {message}. When you have fixed the cause, \
+                 repeat the command with --resume"
+            )));
         }
-        printed = done.len();
-        match state {
-            OperationState::Succeeded => break table::line(&format!("The {name} has finished.")),
-            OperationState::Failed => {
-                return Err(Error::Stream(format!(
-                    "the {name} stopped after {printed} of {total} nodes: {message}. When you have fixed the \
-                     cause, repeat the command with --resume"
-                )));
-            }
-            OperationState::Running if message.is_empty() && !follow => {
-                table::line(&format!("The {name} is running."))
-            }
-            OperationState::Running if message.is_empty() || message == last_message => {}
-            OperationState::Running => table::line(&message),
-        }
-        if !follow {
-            break;
-        }
-        (last_message, current) = (message, poll(context).await?);
     }
     Ok(())
 }

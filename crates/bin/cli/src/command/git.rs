@@ -1,6 +1,7 @@
 //! `gantry git …`: manages the repositories that the cluster deploys from.
 
 use super::resource;
+use crate::command::operation;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
@@ -8,13 +9,12 @@ use crate::{syntax, units};
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::resources::{InspectResource, RemoveResource};
+use gantry_model::operation_status::{OperationState, OperationType};
 use gantry_resources::git_repository::{EnvironmentState, GitRepository, GitStatus};
 use gantry_resources::{RawResource, Resource, from_value};
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
 
-/// The interval at which a command that waits reads the status.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long `rm` assumes that an unchanged error is left from before the removal.
 const STALE_ERROR_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -230,10 +230,6 @@ async fn inspect(name: &str, context: &Context) -> Result<RawResource> {
     context.client.call(InspectResource { kind: GitRepository::KIND.into(), name: name.into() }).await
 }
 
-fn spec(stored: &RawResource) -> Result<GitRepository> {
-    from_value(&stored.spec).map_err(|error| Error::invalid(format!("invalid {}: {error}", stored.key())))
-}
-
 fn status(stored: &RawResource) -> GitStatus {
     from_value(&stored.status).unwrap_or_default()
 }
@@ -262,30 +258,23 @@ async fn update(
 /// Waits until the branch has been deployed with the current settings, and prints the output.
 async fn wait(name: &str, context: &Context) -> Result<()> {
     eprintln!("Waiting for the deployment of {name}. It continues if you press Ctrl-C.");
-    loop {
-        let stored = inspect(name, context).await?;
-        let status = status(&stored);
-        let is_current = status.observed_spec == spec(&stored)?.digest();
-        if let Some(branch) = status.environments.iter().find(|it| is_current && it.application == name) {
-            match branch.state {
-                EnvironmentState::Deployed => break table::out(&printable(&branch.log)),
-                EnvironmentState::Failed => {
-                    eprint!("{}", printable(&branch.log));
-                    return Err(Error::Stream(format!(
-                        "failed to deploy commit {} as {name}. Push a fix, or run `gantry git redeploy {name}`",
-                        units::short_id(&branch.commit)
-                    )));
-                }
-                EnvironmentState::Pending | EnvironmentState::Deploying if !status.error.is_empty() => {
-                    return Err(Error::Stream(format!(
-                        "{}\nGantry keeps trying. To change the settings, run `gantry git update`",
-                        status.error
-                    )));
-                }
-                _ => {}
-            }
+    let last = operation::wait_while_running(OperationType::GitDeployment, name, context).await?;
+    let branch =
+        status(&inspect(name, context).await?).environments.into_iter().find(|it| it.application == name);
+    let (log, message) = (printable(&branch.unwrap_or_default().log), last.message);
+    match last.state {
+        OperationState::Succeeded => table::out(&log),
+        OperationState::Blocked => {
+            return Err(Error::Stream(format!(
+                "{message}\nGantry keeps trying. To change the settings, run `gantry git update`"
+            )));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        _ => {
+            eprint!("{log}");
+            return Err(Error::Stream(format!(
+                "{message} as {name}. Push a fix, or run `gantry git redeploy {name}`"
+            )));
+        }
     }
     Ok(())
 }
@@ -294,18 +283,19 @@ async fn wait(name: &str, context: &Context) -> Result<()> {
 async fn remove(name: String, context: &Context) -> Result<()> {
     let (earlier, start) = (status(&inspect(&name, context).await?).error, Instant::now());
     context.client.call(RemoveResource { kind: GitRepository::KIND.into(), name: name.clone() }).await?;
-    loop {
-        match inspect(&name, context).await.map(|stored| status(&stored).error) {
-            Err(error) if error.is_not_found() => break table::line(&name),
-            Err(error) => return Err(error),
-            Ok(error) if error.is_empty() || error == earlier && start.elapsed() < STALE_ERROR_TIMEOUT => {}
-            Ok(error) => {
-                return Err(Error::Stream(format!(
-                    "failed to remove the previews of {name}: {error}\nGantry keeps trying"
-                )));
-            }
+    let is_new =
+        |error: &String| !error.is_empty() && (*error != earlier || start.elapsed() > STALE_ERROR_TIMEOUT);
+    match resource::watch::<GitRepository>(&name, context)
+        .find(|it| Some(status(&it).error).filter(is_new))
+        .await
+    {
+        Err(error) if error.is_not_found() => table::line(&name),
+        failed => {
+            let error = failed?;
+            return Err(Error::Stream(format!(
+                "failed to remove the previews of {name}: {error}\nGantry keeps trying"
+            )));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -2,20 +2,17 @@
 
 use super::inspect;
 use super::settings::Listing;
+use crate::command::operation;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List};
 use crate::units;
 use clap::{Args, Subcommand};
 use gantry_endpoints::plans::{ControlPlan, ListPlans, ListServicePlans};
+use gantry_model::operation_status::{OperationState, OperationType};
 use gantry_model::plan::{PlanCommand, PlanState, PlanView, StepState};
 use gantry_model::time::Time;
 use jiff::Timestamp;
-use std::time::{Duration, Instant};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long to keep polling while the daemon or the leader is unavailable.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Subcommands of `gantry plan`.
 #[derive(Debug, Subcommand)]
@@ -121,34 +118,13 @@ pub async fn follow(service: &str, name: &str, detach: bool, context: &Context) 
         table::line(name);
         return Ok(());
     }
-    let (mut shown, mut answered) = (String::new(), Instant::now());
-    loop {
-        match fetch(service, name, context).await {
-            Err(Error::Connect { .. } | Error::Http { .. } | Error::Daemon { status: 500.., .. })
-                if answered.elapsed() < OUTAGE_TIMEOUT => {}
-            fetched => {
-                let PlanView { plan, step, .. } = fetched?;
-                answered = Instant::now();
-                if !plan.warning.is_empty() && !matches!(plan.state, PlanState::Running | PlanState::Paused) {
-                    eprintln!("WARNING: {}", plan.warning);
-                }
-                let line = match plan.state {
-                    PlanState::Complete => break,
-                    // The message is then about the step that has failed.
-                    PlanState::Running if plan.message.is_empty() || plan.has_failed_step() => step,
-                    PlanState::Running => format!("{step}: {}", plan.message),
-                    PlanState::Paused => format!("{step}: paused"),
-                    PlanState::Failed | PlanState::Canceled | PlanState::Idle => {
-                        return Err(failure(service, &plan));
-                    }
-                };
-                if line != shown && !line.is_empty() {
-                    table::line(&line);
-                    shown = line;
-                }
-            }
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+    let last = operation::wait(OperationType::Plan, &format!("{service}/{name}"), context).await?;
+    let plan = fetch(service, name, context).await?.plan;
+    if !plan.warning.is_empty() {
+        eprintln!("WARNING: {}", plan.warning);
+    }
+    if last.state != OperationState::Succeeded {
+        return Err(failure(service, &plan));
     }
     table::line(&format!("Plan {name} of service {service} is complete"));
     Ok(())

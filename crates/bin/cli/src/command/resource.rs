@@ -1,5 +1,6 @@
 //! `gantry resource …`: lists, inspects and removes resources of any kind.
 
+use crate::client::Watch;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -66,6 +67,11 @@ pub async fn get<R: gantry_resources::Resource>(
         gantry_resources::from_value::<Option<R::Status>>(&raw.status).map(Option::unwrap_or_default);
     let parsed = R::parse(&raw.metadata, &raw.spec).and_then(|spec| Ok(Some((spec, status?))));
     parsed.map_err(|error| Error::Stream(format!("cannot read {} {name}: {error}", R::NOUN)))
+}
+
+/// Watches a resource.
+pub fn watch<'c, R: gantry_resources::Resource>(name: &str, context: &'c Context) -> Watch<'c, RawResource> {
+    context.client.watch(InspectResource { kind: R::KIND.into(), name: name.into() })
 }
 
 /// Creates or updates a resource.

@@ -1,5 +1,6 @@
-//! Deployment progress on a terminal: one line per service, updated in place.
+//! The progress of an operation on a terminal: one line per service or node, updated in place.
 
+use gantry_model::operation_status::{OperationProgress, ProgressUnit};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 /// Spinner animation interval.
 const TICK: Duration = Duration::from_millis(120);
 
-/// The status lines of a deployment, by name.
+/// The status lines of an operation, by name.
 #[derive(Default)]
 pub struct StatusLines {
     bars: MultiProgress,
@@ -31,6 +32,21 @@ impl StatusLines {
         } else {
             bar.enable_steady_tick(TICK);
         }
+    }
+
+    /// Adds a progress bar to the status line for `name`.
+    pub fn set_progress(&self, name: &str, OperationProgress { current, total, unit }: OperationProgress) {
+        let Some(bar) = self.lines.get(name) else { return };
+        let amount = match unit {
+            ProgressUnit::Bytes => "{bytes}/{total_bytes} {bytes_per_sec}".to_owned(),
+            unit => format!("{{pos}}/{{len}} {unit}"),
+        };
+        let style = ProgressStyle::with_template(&format!(
+            "{{spinner}} {{prefix}}: {{msg}} [{{bar:20.cyan}}] {amount}"
+        ));
+        bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> "));
+        bar.set_length(total);
+        bar.set_position(current);
     }
 }
 

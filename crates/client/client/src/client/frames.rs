@@ -19,7 +19,9 @@ use tokio_util::io::StreamReader;
 /// dockerd are at most 32 KiB.
 const MAX_FRAME: usize = 16 << 20;
 /// Maximum size in bytes of one JSON document in a stream.
-const MAX_DOCUMENT: usize = 64 << 20;
+const MAX_DOCUMENT: usize = 256 << 20;
+/// A document of this size in bytes is only looked for at the end of a line or of the stream.
+const LARGE_DOCUMENT: usize = 64 << 10;
 
 /// Returns a streaming reader for a response body.
 pub fn reader(answer: Response<Incoming>) -> impl AsyncBufRead + Unpin {
@@ -78,6 +80,8 @@ pub struct Documents<T = Value> {
     body: Incoming,
     buffer: BytesMut,
     ended: bool,
+    /// Whether the buffer is worth parsing. Parsing a large document after each frame takes quadratic time.
+    may_be_complete: bool,
     kind: PhantomData<fn() -> T>,
 }
 
@@ -91,21 +95,24 @@ impl Documents {
 impl<T: DeserializeOwned> Documents<T> {
     /// Creates a decoder that yields values of type `T`.
     pub fn from_body(body: Incoming) -> Documents<T> {
-        Documents { body, buffer: BytesMut::new(), ended: false, kind: PhantomData }
+        Documents { body, buffer: BytesMut::new(), ended: false, may_be_complete: false, kind: PhantomData }
     }
 
     /// Returns the next document, or `None` at the end of the stream. This method is cancel safe.
     pub async fn next(&mut self) -> Result<Option<T>> {
         loop {
-            if let Some(document) = take_document(&mut self.buffer)? {
-                return Ok(Some(document));
+            if self.may_be_complete {
+                if let Some(document) = take_document(&mut self.buffer)? {
+                    return Ok(Some(document));
+                }
+                self.may_be_complete = false;
             }
             if self.ended {
                 return Ok(None);
             }
             match self.body.frame().await {
                 None => {
-                    self.ended = true;
+                    (self.ended, self.may_be_complete) = (true, true);
                     // A trailing number needs a terminator to parse. Other values are either complete or
                     // truncated.
                     self.buffer.extend_from_slice(b"\n");
@@ -113,6 +120,7 @@ impl<T: DeserializeOwned> Documents<T> {
                 Some(Ok(frame)) => {
                     if let Some(data) = frame.data_ref() {
                         self.buffer.extend_from_slice(data);
+                        self.may_be_complete = self.buffer.len() < LARGE_DOCUMENT || data.contains(&b'\n');
                     }
                 }
                 Some(Err(source)) => {

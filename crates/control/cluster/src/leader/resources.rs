@@ -2,17 +2,12 @@
 
 use crate::controller::{Controller, Step, Term, Watched};
 use crate::error::Result;
-use gantry_planner::resource::Resources;
 use gantry_planner::{State, kinds, silence};
 use jiff::Timestamp;
 use std::convert::Infallible;
 
 #[derive(Default)]
-pub struct ResourceCollector {
-    /// The resources seen by the last garbage collection pass that found nothing to remove. The controller
-    /// skips further passes until they change.
-    clean: Option<Resources>,
-}
+pub struct ResourceCollector(kinds::GarbageCollector);
 
 impl Controller for ResourceCollector {
     const NAME: &'static str = "resource-gc";
@@ -24,13 +19,7 @@ impl Controller for ResourceCollector {
     }
 
     fn plan(&mut self, state: &State, (): (), now: Timestamp) -> Step<Infallible> {
-        let resources = state.resources();
-        let wake_at = silence::next_expiry(state);
-        let is_clean = wake_at.is_none_or(|expiry| now < expiry)
-            && self.clean.as_ref().is_some_and(|clean| clean.is_same(resources));
-        let changes = if is_clean { Vec::new() } else { kinds::collect_garbage(state, now) };
-        self.clean = changes.is_empty().then(|| resources.clone());
-        Step { changes, effects: Vec::new(), wake_at }
+        Step { changes: self.0.plan(state, now), effects: Vec::new(), wake_at: silence::next_expiry(state) }
     }
 
     fn watches(&self) -> &'static [Watched] {

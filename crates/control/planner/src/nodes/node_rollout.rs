@@ -19,12 +19,12 @@ use crate::{Change, member};
 use gantry_model::duration;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{MaintenanceCause, Node, NodeRole, NodeState, Reachability};
+use gantry_model::operation_status::OperationState;
 use gantry_model::service::ServiceMode;
 use gantry_model::task::Task;
 use gantry_model::time::Time;
-use gantry_resources::Metadata;
 use gantry_resources::node_rollout::{
-    ActionState, NAME, NodeAction, NodeProgress, NodeRollout, NodeRolloutStatus, NodeStep, OperationState,
+    ActionState, NAME, NodeAction, NodeProgress, NodeRollout, NodeRolloutStatus, NodeStep,
 };
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};

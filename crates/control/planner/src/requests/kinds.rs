@@ -4,13 +4,14 @@
 //! it storage, backups, events, watches, RBAC, OpenAPI, alerts for invalid values, and `gantry resource`.
 
 use crate::change::{Change, Precondition};
+use crate::collections::relation::Relation;
 use crate::error::{self, ValidationError};
 use crate::fault::{self, FaultPolicy};
 use crate::maintenance::{self, Window};
 use crate::object::{Object, ObjectRef};
 use crate::qos_class::{self, Class};
 use crate::quota::Quota;
-use crate::resource::{StoredResource, Typed};
+use crate::resource::{Resources, StoredResource, Typed};
 use crate::state::State;
 use crate::{cluster_volume, edit, reservation, usage, validate, volume, volume_move, volume_standby};
 use gantry_model::cluster_volume::ClusterVolume;
@@ -37,6 +38,7 @@ use gantry_resources::{FieldError, KindSchema, Metadata, RawResource, Resource, 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// All registered kinds, sorted by name.
 pub static KINDS: &[Kind] = &[
@@ -516,18 +518,41 @@ fn removal(resource: &RawResource, now: Timestamp) -> Option<Change> {
     Some(Change::replace(marked.into()))
 }
 
-/// Returns the changes that remove expired silences, orphaned resources and resources whose finalizers have
-/// completed.
-pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
-    let resources = state.resources();
-    let is_garbage = |metadata: &Metadata| {
-        metadata.deleted_at.is_some()
-            || metadata.owner.as_ref().is_some_and(|owner| resources.raw(owner).is_none())
-    };
-    let garbage =
-        resources.iter().map(|stored| &stored.raw).filter(|resource| is_garbage(&resource.metadata));
-    let expired = resources.all::<Silence>().filter(|it| it.spec.is_expired(now)).map(|it| it.raw);
-    garbage.chain(expired).filter_map(|resource| removal(resource, now)).collect()
+/// Removes expired silences, resources whose owner is gone, and those whose finalizers have completed. It
+/// reads only the resources that have changed since its last pass, and the silences.
+#[derive(Debug, Clone, Default)]
+pub struct GarbageCollector {
+    seen: Resources,
+    owners: Relation<ResourceKey, ResourceKey>,
+    /// The resources that may be garbage. They stay here until they are gone, because a write can fail.
+    candidates: BTreeSet<ResourceKey>,
+}
+
+impl GarbageCollector {
+    /// Returns the changes that remove the garbage in `state`.
+    pub fn plan(&mut self, state: &State, now: Timestamp) -> Vec<Change> {
+        let resources = state.resources();
+        for change in resources.all_changes(&self.seen) {
+            let key = change.latest().raw.key();
+            match change.now.and_then(|it| it.raw.metadata.owner.clone()) {
+                Some(owner) => self.owners.set(&key, [owner].into()),
+                None => self.owners.remove(&key),
+            }
+            match change.now {
+                Some(_) => _ = self.candidates.insert(key),
+                None => self.candidates.extend(self.owners.keys_of(&key).cloned()),
+            }
+        }
+        self.seen = resources.clone();
+        let is_garbage = |RawResource { metadata, .. }: &RawResource| {
+            metadata.deleted_at.is_some()
+                || metadata.owner.as_ref().is_some_and(|owner| resources.raw(owner).is_none())
+        };
+        self.candidates.retain(|key| resources.raw(key).is_some_and(is_garbage));
+        let garbage = self.candidates.iter().filter_map(|key| resources.raw(key));
+        let expired = resources.all::<Silence>().filter(|it| it.spec.is_expired(now)).map(|it| it.raw);
+        garbage.chain(expired).filter_map(|resource| removal(resource, now)).collect()
+    }
 }
 
 /// Returns the stored resources this release cannot parse. Such resources have no effect.

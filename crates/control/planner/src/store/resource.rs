@@ -117,6 +117,12 @@ impl Resources {
         if self.is_same(old) { Vec::new() } else { self.of_kind(kind).changes(old.of_kind(kind)) }
     }
 
+    /// Returns the resources of all kinds that were written or removed since `old`.
+    pub fn all_changes<'s>(&'s self, old: &'s Self) -> impl Iterator<Item = Changed<'s, StoredResource>> {
+        let emptied = old.0.keys().filter(|kind| !self.0.contains_key(*kind));
+        self.0.keys().chain(emptied).flat_map(|kind| self.changes(old, kind))
+    }
+
     /// Returns whether this is an unmodified clone of `other`.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

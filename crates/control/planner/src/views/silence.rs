@@ -9,7 +9,7 @@ pub fn all(state: &State) -> Silences {
     state.resources().all::<Silence>().map(|it| (it.metadata.name.clone(), it.spec.clone())).collect()
 }
 
-/// Returns the earliest silence expiry, at which [`crate::kinds::collect_garbage`] should run.
+/// Returns the earliest silence expiry, at which [`crate::kinds::GarbageCollector`] should run.
 pub fn next_expiry(state: &State) -> Option<Timestamp> {
     state.resources().all::<Silence>().map(|it| it.spec.ends_at.timestamp()).min()
 }

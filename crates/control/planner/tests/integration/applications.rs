@@ -8,6 +8,7 @@ use crate::simulation::{Rng, seeds};
 use crate::world::{World, global, replicated, set_image};
 use gantry_model::id::SecretId;
 use gantry_model::network::NetworkSpec;
+use gantry_model::operation_status::OperationState;
 use gantry_model::secret::{DataSpec, Secret};
 use gantry_model::service::{
     FailureAction, NetworkAttachmentConfig, PortConfig, RestartCondition, Scale, SecretReference, Service,
@@ -18,8 +19,7 @@ use gantry_planner::validate::ValidationError;
 use gantry_planner::{Change, Object, ObjectRef, Planner};
 use gantry_rbac::record::{Entry, RecordType, User};
 use gantry_resources::application::{
-    Application, Component, Condition, Dependency, DeploymentState, DeploymentStatus, LABEL_HASH,
-    LABEL_STACK, Write,
+    Application, Component, Condition, Dependency, DeploymentStatus, LABEL_HASH, LABEL_STACK, Write,
 };
 use gantry_resources::release::Release;
 use std::collections::BTreeMap;
@@ -133,7 +133,7 @@ impl Cluster {
         for _ in 0..200 {
             self.plan();
             each(self);
-            if self.status().state != DeploymentState::Running {
+            if self.status().state != OperationState::Running {
                 return self.status();
             }
             self.world.step();
@@ -225,7 +225,7 @@ fn services_are_written_in_dependency_order_and_only_if_changed() {
     let first = cluster.finish_with(|cluster| cluster.check_order(1));
     assert_eq!(
         (first.state, first.progress["migrate"].message.as_str()),
-        (DeploymentState::Succeeded, "done")
+        (OperationState::Succeeded, "done")
     );
     let index = cluster.world.state.index();
     let again = cluster.deploy(shop(1));
@@ -252,7 +252,7 @@ fn a_rollback_waits_for_a_migration_that_has_completed_in_an_earlier_release() {
     cluster.deploy(shop(2));
     cluster.submit(shop(1)).unwrap();
     cluster.plan();
-    assert_eq!(cluster.finish_with(|cluster| cluster.check_order(1)).state, DeploymentState::Succeeded);
+    assert_eq!(cluster.finish_with(|cluster| cluster.check_order(1)).state, OperationState::Succeeded);
 }
 
 #[test]
@@ -301,7 +301,7 @@ fn a_failure_holds_up_only_the_services_that_require_it() {
     ]);
     services.get_mut("lenient").unwrap().depends_on.values_mut().for_each(|on| on.optional = true);
     let ended = cluster.deploy(services);
-    assert_eq!((ended.state, ended.failures[0].service.as_str()), (DeploymentState::Failed, "cache"));
+    assert_eq!((ended.state, ended.failures[0].service.as_str()), (OperationState::Failed, "cache"));
     assert_eq!((ended.not_started, cluster.image("lenient")), (vec!["strict".to_owned()], "app"));
 }
 
@@ -372,11 +372,11 @@ fn a_service_that_is_scaled_to_zero_proves_its_new_version() {
     assert_eq!(cluster.deploy(single("web:1")).progress["web"].message, "up to date (scaled to zero)");
     assert_eq!(
         (cluster.deploy(single("broken")).state, cluster.image("web")),
-        (DeploymentState::Failed, "web:1")
+        (OperationState::Failed, "web:1")
     );
     assert_eq!(
         (cluster.deploy(single("web:2")).state, cluster.image("web")),
-        (DeploymentState::Succeeded, "web:2")
+        (OperationState::Succeeded, "web:2")
     );
 }
 
@@ -395,7 +395,7 @@ fn a_deployment_fails_if_somebody_else_scales_its_service_to_zero() {
     );
     assert_eq!(cluster.releases(), [(1, "succeeded"), (2, "failed")]);
     let stopped = cluster.deploy([component(replicated("web", 0), "web:2", &[])].into());
-    assert_eq!(stopped.state, DeploymentState::Succeeded);
+    assert_eq!(stopped.state, OperationState::Succeeded);
 }
 
 #[test]
@@ -406,7 +406,7 @@ fn an_automatic_rollback_keeps_a_scale_that_came_during_the_update() {
     cluster.submit(single("broken")).unwrap();
     cluster.plan();
     cluster.world.update(&id, |spec| spec.mode = replicated("web", 3).mode);
-    assert_eq!(cluster.finish_with(|_| ()).state, DeploymentState::Failed);
+    assert_eq!(cluster.finish_with(|_| ()).state, OperationState::Failed);
     assert_eq!((cluster.image("web"), cluster.world.running(&id).len()), ("web:1", 3));
 }
 
@@ -446,7 +446,7 @@ fn nobody_waits_for_a_node_that_is_down_or_for_ever_for_one_that_does_not_exist(
     let mut cluster = Cluster::new(2);
     cluster.world.lose(2);
     let ended = cluster.deploy([component(global("agent"), "app", &[])].into());
-    assert_eq!((ended.state, ended.down_nodes), (DeploymentState::Succeeded, vec!["host2".to_owned()]));
+    assert_eq!((ended.state, ended.down_nodes), (OperationState::Succeeded, vec!["host2".to_owned()]));
     let mut nowhere = replicated("web", 1);
     nowhere.task_template.placement.constraints.push("node.hostname==other".into());
     assert!(
@@ -508,11 +508,7 @@ fn deployments_keep_their_order_and_end_while_leaders_change() {
                     (cluster.deployer, cluster.world.planner) = (Deployer::default(), Planner::default());
                 }
             });
-            assert_eq!(
-                (ended.state, runs(&cluster)),
-                (DeploymentState::Succeeded, before + 1),
-                "seed {seed}"
-            );
+            assert_eq!((ended.state, runs(&cluster)), (OperationState::Succeeded, before + 1), "seed {seed}");
             last = version;
         }
     }
@@ -525,7 +521,7 @@ fn an_update_that_a_cancelled_deployment_began_can_fail_the_next_one() {
     cluster.submit(single("broken")).unwrap();
     cluster.plan();
     cluster.cancel();
-    assert_eq!(cluster.deploy(single("broken")).state, DeploymentState::Failed);
+    assert_eq!(cluster.deploy(single("broken")).state, OperationState::Failed);
 }
 
 #[test]
@@ -546,7 +542,7 @@ fn ports_move_also_if_the_first_step_comes_late() {
     cluster.deploy(with_ports([8080, 8081]));
     cluster.submit(with_ports([8081, 8080])).unwrap();
     cluster.world.now += jiff::SignedDuration::from_mins(5);
-    assert_eq!(cluster.finish_with(|_| ()).state, DeploymentState::Succeeded);
+    assert_eq!(cluster.finish_with(|_| ()).state, OperationState::Succeeded);
     assert_eq!(cluster.service("a").unwrap().endpoint.ports[0].published_port, 8081);
 }
 
@@ -561,7 +557,7 @@ fn a_service_that_is_rolled_back_keeps_the_port_that_moved_to_it() {
     let mut cluster = Cluster::new(1);
     cluster.deploy([service("a", "app:1", 8080), service("b", "app:1", 8081)].into());
     let ended = cluster.deploy([service("a", "broken", 8081), service("b", "app:2", 8080)].into());
-    assert_eq!((ended.state, cluster.image("a")), (DeploymentState::Failed, "app:1"));
+    assert_eq!((ended.state, cluster.image("a")), (OperationState::Failed, "app:1"));
     assert_eq!(cluster.service("a").unwrap().spec.ports()[0].published_port, 8081);
 }
 
@@ -649,9 +645,9 @@ fn a_deployment_ends_when_its_canary_awaits_promotion_or_has_failed() {
     cluster.deploy(canary("web:1"));
     for image in ["web:2", "web:2", "web:3"] {
         let status = cluster.deploy(canary(image));
-        assert_eq!(status.state, DeploymentState::Succeeded);
+        assert_eq!(status.state, OperationState::Succeeded);
         assert_eq!(status.progress["web"].message, "awaiting promotion");
     }
-    assert_eq!(cluster.deploy(canary("broken")).state, DeploymentState::Failed);
+    assert_eq!(cluster.deploy(canary("broken")).state, OperationState::Failed);
     assert_eq!(cluster.image("web"), "web:1");
 }

@@ -148,7 +148,7 @@ impl Site {
                     .iter()
                     .for_each(|operation| self.driver.perform(&mut self.world, &caller, operation));
             }
-            self.world.apply(&kinds::collect_garbage(&self.world.state, self.world.now));
+            self.world.apply(&kinds::GarbageCollector::default().plan(&self.world.state, self.world.now));
             let holders = self.holders();
             for (one, other) in holders.iter().flat_map(|one| holders.iter().map(move |other| (one, other))) {
                 let (own, others) = (&one.cluster_volumes[0], &other.cluster_volumes[0]);

@@ -5,11 +5,10 @@ use crate::world::{World, global, node, replicated};
 use gantry_model::digest::Digest;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Availability, MANAGER_ELIGIBLE_LABEL, ManagerStatus, NodeRole, Reachability};
+use gantry_model::operation_status::OperationState;
 use gantry_planner::kinds::{self, PutMode};
 use gantry_planner::{Planner, manager_replacement, node_rollout, rebalance};
-use gantry_resources::node_rollout::{
-    ActionState, NAME, NodeAction, NodeRollout, NodeRolloutStatus, OperationState,
-};
+use gantry_resources::node_rollout::{ActionState, NAME, NodeAction, NodeRollout, NodeRolloutStatus};
 use gantry_resources::rebalance::{Rebalance, RebalanceStatus};
 use gantry_resources::{RawResource, Resource};
 use serde_json::json;
@@ -100,7 +99,7 @@ fn a_canceled_reboot_waits_for_its_node_and_takes_no_other() {
         for _ in 0..10 {
             assert!(node_rollout::request(&world.state).is_none_or(|request| request.node == node(2)));
             world.apply(&node_rollout::plan(&world.state, report, world.now).changes);
-            world.apply(&kinds::collect_garbage(&world.state, world.now));
+            world.apply(&kinds::GarbageCollector::default().plan(&world.state, world.now));
             world.step();
         }
         world.state.resources().raw(&key).is_some()

@@ -92,7 +92,7 @@ impl Cloud {
         }
         let plan = node_pool::plan(&world.state, &self.reports, &BTreeSet::new(), world.now, &mut world.ids);
         world.apply(&plan.changes);
-        world.apply(&kinds::collect_garbage(&world.state, world.now));
+        world.apply(&kinds::GarbageCollector::default().plan(&world.state, world.now));
         let state = world.state.clone();
         self.reports.clear();
         for pool in state.resources().all::<NodePool>() {

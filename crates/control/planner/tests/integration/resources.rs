@@ -12,7 +12,7 @@ use serde_json::json;
 impl World {
     pub fn collect_garbage(&mut self) {
         loop {
-            let changes = kinds::collect_garbage(&self.state, self.now);
+            let changes = self.collector.plan(&self.state, self.now);
             if changes.is_empty() {
                 return;
             }

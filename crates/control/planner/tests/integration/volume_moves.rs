@@ -248,7 +248,7 @@ fn a_volume_moves_there_and_back_without_a_failure_of_its_service() {
 
     cluster.world.now += SignedDuration::from_hours(2);
     cluster.world.settle();
-    cluster.world.apply(&kinds::collect_garbage(&cluster.world.state, cluster.world.now));
+    cluster.world.apply(&kinds::GarbageCollector::default().plan(&cluster.world.state, cluster.world.now));
     assert_eq!(cluster.world.state.resources().all::<VolumeMove>().count(), 0);
 }
 

@@ -7,6 +7,7 @@ use crate::volumes::with_volumes;
 use crate::world::{World, global, node, replicated};
 use gantry_model::id::SecretId;
 use gantry_model::network::{Network, NetworkSpec};
+use gantry_model::operation_status::OperationState;
 use gantry_model::secret::{DataSpec, Secret};
 use gantry_model::service::{FileTarget, NetworkAttachmentConfig, SecretReference, ServiceSpec};
 use gantry_model::task::{TaskState, TaskStatus};
@@ -15,7 +16,7 @@ use gantry_planner::application::objects::Claim;
 use gantry_planner::application::{self, Deployer, Submission};
 use gantry_planner::{Assigner, Change, ClusterNetwork, Object, validate};
 use gantry_rbac::record::{Entry, RecordType, Token};
-use gantry_resources::application::{Application, Component, DeploymentState, LABEL_STACK};
+use gantry_resources::application::{Application, Component, LABEL_STACK};
 use gantry_resources::release::Release;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -122,7 +123,7 @@ impl Leader {
         self.world.apply(&application::submit(&self.world.state, &submission, self.world.now).unwrap());
         self.converge();
         let status = application::status(&self.world.state, name);
-        assert_eq!(status.deployments[0].state, DeploymentState::Succeeded, "{status:?}");
+        assert_eq!(status.deployments[0].state, OperationState::Succeeded, "{status:?}");
     }
 
     fn measure(&self, change: fn(&mut Self)) -> Work {

@@ -31,6 +31,7 @@ pub struct Agent {
 pub struct World {
     pub state: State,
     pub planner: Planner,
+    pub collector: gantry_planner::kinds::GarbageCollector,
     pub ids: Ids,
     pub now: Timestamp,
     pub agents: BTreeMap<NodeId, Agent>,
@@ -61,6 +62,7 @@ impl World {
         let mut world = Self {
             state: State::default(),
             planner: Planner::default(),
+            collector: Default::default(),
             ids: Ids::new([7; 32]),
             now: "2026-01-01T00:00:00Z".parse().expect("a time"),
             agents: BTreeMap::new(),
@@ -376,7 +378,7 @@ impl World {
         let nodes = present.nodes().iter().map(|it| Change::force(Object::Node(Box::new(Node::clone(it)))));
         let changes = Vec::from_iter(moves.chain(nodes));
         self.state.apply(present.index() + 1, self.now, &changes).expect("the present nodes");
-        (self.planner, self.assigner, self.seen, self.sent) = Default::default();
+        (self.planner, self.collector, self.assigner, self.seen, self.sent) = Default::default();
         self.apply(&gantry_planner::plans::reset(&self.state));
         self.apply(&gantry_planner::application::snapshot::reset(&self.state));
         self.apply(&gantry_planner::usage::keep_records(&self.state, &present));

@@ -67,18 +67,23 @@ pub fn check_transfer(
 ///
 /// Returns 403 if the principal lacks `verb` on any service, or on the empty application.
 pub fn require(principal: &Principal, state: &State, name: &str, verb: Verb) -> Result<(), ApiError> {
+    protected(principal, state, name, verb).iter().try_for_each(|it| principal.require(&it.operation(verb)))
+}
+
+/// Returns whether [`require`] would allow reading.
+pub fn may_read(principal: &Principal, state: &State, name: &str) -> bool {
+    protected(principal, state, name, Verb::Read).iter().all(|it| principal.may(&it.operation(Verb::Read)))
+}
+
+/// Returns what a principal needs `verb` on to have it on an application.
+fn protected(principal: &Principal, state: &State, name: &str, verb: Verb) -> Vec<Resource> {
     if principal.is_unlimited() {
-        return Ok(());
+        return Vec::new();
     }
-    let mut services = application::services(state, name).peekable();
-    if services.peek().is_some() {
-        return services
-            .try_for_each(|service| principal.require(&Resource::service(service).operation(verb)));
-    }
-    let stored = state.resources().get::<Application>(name);
-    stored.map_or(Ok(()), |stored| {
-        principal.require(&application_resource(principal, verb, stored.metadata).operation(verb))
-    })
+    let mut all = Vec::from_iter(application::services(state, name).map(|it| Resource::service(it)));
+    let stored = state.resources().get::<Application>(name).filter(|_| all.is_empty());
+    all.extend(stored.map(|stored| application_resource(principal, verb, stored.metadata)));
+    all
 }
 
 /// Checks that the principal will be able to read a new application. This access must also work during the

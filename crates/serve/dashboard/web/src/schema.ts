@@ -37,6 +37,8 @@ export const PATHS = {
   InspectWindow: "/gantry/maintenance/{name}",
   InspectMigration: "/gantry/migration",
   GetOpenApi: "/gantry/openapi.json",
+  ListOperations: "/gantry/operations",
+  InspectOperation: "/gantry/operations/{operation_type}/{name}",
   ListPlans: "/gantry/plans",
   ListPodContainers: "/gantry/pods/containers",
   ListProviders: "/gantry/providers",
@@ -151,6 +153,8 @@ export interface Operations {
   InspectWindow: { parameters: { name: string; }; response: WindowView };
   InspectMigration: { parameters: {  }; response: MigrationStatus | null };
   GetOpenApi: { parameters: {  }; response: unknown };
+  ListOperations: { parameters: {  }; response: Array<OperationStatus> };
+  InspectOperation: { parameters: { "operation_type": string; name: string; }; response: OperationStatus };
   ListPlans: { parameters: {  }; response: Array<PlanView> };
   ListPodContainers: { parameters: {  }; response: Array<PodContainer> };
   ListProviders: { parameters: {  }; response: Array<ProviderView> };
@@ -297,8 +301,7 @@ export type CsiOperation = { Action: CsiAction; ID: string; NodeID: string; Task
 export type CsiVolume = { AccessibleTopology: Array<Topology>; CapacityBytes: number; GantryAttachRequired: boolean; VolumeContext: Record<string, string>; VolumeID: string; };
 export type DataSnapshotInput = { ID?: string; IsSetAside?: boolean; Nodes?: Record<string, NodeDataInput>; TakenAt?: string | null; };
 export type DependencyInput = { Condition?: ConditionInput; Optional?: boolean; Restart?: boolean; };
-export type DeploymentState = "running" | "succeeded" | "failed" | "cancelled";
-export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; HasSwapped?: boolean; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; StartedFaults: Array<string>; State: DeploymentState; Stopped?: Array<string>; Tasks?: Array<string>; User: string; };
+export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; HasSwapped?: boolean; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; StartedFaults: Array<string>; State: OperationState; Stopped?: Array<string>; Tasks?: Array<string>; User: string; };
 export type DeviceMapping = { CgroupPermissions: string; PathInContainer: string; PathOnHost: string; };
 export type DeviceMappingInput = { CgroupPermissions?: string; PathInContainer?: string; PathOnHost?: string; };
 export type DeviceRequest = { Capabilities: Array<Array<string>> | null; Count: number; DeviceIDs: Array<string> | null; Driver: string; Options: Record<string, string> | null; };
@@ -343,7 +346,7 @@ export type GenericResourceInput = { DiscreteResourceSpec?: DiscreteResourceInpu
 export type GitEnvironment = { Application: string; Commit: string; DeployedCommit: string; IsReported: boolean; Log: string; Ref: string; State: GitEnvironmentState; UpdatedAt: string | null; };
 export type GitEnvironmentState = "pending" | "deploying" | "deployed" | "failed" | "inactive";
 export type GitProviderInput = "github" | "gitlab" | "gitea";
-export type GitRepositoryInput = { APIURL?: string; Branch?: string; Directory?: string; ForceUpdate?: number; PollSeconds?: number; Previews?: PreviewsInput; Provider?: GitProviderInput | null; RegistrySecret?: string; TokenSecret?: string; URL?: string; User?: string; UserCreatedAt?: string | null; Variables?: Record<string, string>; WebhookSecret?: string; };
+export type GitRepositoryInput = { APIURL?: string; Branch?: string; BuildMemory?: number; Directory?: string; ForceUpdate?: number; PollSeconds?: number; Previews?: PreviewsInput; Provider?: GitProviderInput | null; RegistrySecret?: string; TokenSecret?: string; URL?: string; User?: string; UserCreatedAt?: string | null; Variables?: Record<string, string>; WebhookSecret?: string; };
 export type GitRepositoryResource = { Kind: "git-repository"; Metadata: Metadata; Spec: GitRepositoryInput; Status: GitStatus | null; };
 export type GitStatus = { Environments: Array<GitEnvironment>; Error: string; ObservedBranches: string; ObservedSpec: string; Webhooks: number; };
 export type Grant = string;
@@ -431,7 +434,11 @@ export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes
 export type OperationKindLoad = { backup: BackupRef; command: string; restore: string; };
 export type OperationKindStageSnapshot = { application: string; id: string; "is_set_aside": boolean; restore: string; };
 export type OperationKindTakeSnapshot = { application: string; expired: Array<string>; id: string; };
-export type OperationState = "running" | "succeeded" | "failed";
+export type OperationProgress = { Current: number; Total: number; Unit: ProgressUnit; };
+export type OperationState = "running" | "blocked" | "succeeded" | "failed" | "cancelled";
+export type OperationStatus = { Message: string; Name: string; Progress: OperationProgress | null; State: OperationState; Steps: Array<OperationStep>; Type: OperationType; };
+export type OperationStep = { IsDone: boolean; Message: string; Name: string; };
+export type OperationType = "ca-rotation" | "deployment" | "git-deployment" | "node-rollout" | "plan" | "rebalance" | "recovery" | "removal" | "service-update" | "volume-move";
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
 export type OriginStateInput = "new" | "active" | "replaced" | "recovered";
 export type OverallStatus = "ok" | "warning" | "critical" | "unknown";
@@ -458,6 +465,7 @@ export type PriorityInput = "high" | "normal" | "low";
 export type Privileges = { AppArmor?: AppArmor | null; CredentialSpec?: CredentialSpec | null; NoNewPrivileges: boolean; SELinuxContext?: SelinuxContext | null; Seccomp?: SeccompFilter | null; };
 export type PrivilegesInput = { AppArmor?: AppArmorInput | null; CredentialSpec?: CredentialSpecInput | null; NoNewPrivileges?: boolean; SELinuxContext?: SelinuxContextInput | null; Seccomp?: SeccompFilterInput | null; };
 export type Progress = { Done: boolean; Message: string; };
+export type ProgressUnit = "bytes" | "nodes" | "services" | "steps";
 export type ProjectFileInput = { Data?: string; GID?: number; Mode?: number; UID?: number; };
 export type ProviderView = { CACertificate: string; ClientID: string; ClientSecret?: string; CreatedAt?: string | null; GroupsClaim: string; HasPassword?: boolean | null; Issuer: string; Members?: Array<string> | null; Name: string; NameClaim: string; Path?: string | null; Scopes: Array<string>; Version: number; };
 export type PublishMode = "ingress" | "host";
@@ -493,9 +501,8 @@ export type ReleaseResource = { Kind: "release"; Metadata: Metadata; Spec: Relea
 export type ReleaseState = "running" | "staged" | "succeeded" | "failed" | "cancelled" | "aborted";
 export type ReleaseStatus = { Reason: string; StagedServices: Array<string>; State: ReleaseState; };
 export type RemovalInput = { Application?: string; Configs?: Array<string>; Containers?: SelectorInput | null; Mounted?: Array<string>; Networks?: Array<string>; Secrets?: Array<string>; Services?: Record<string, string>; Volumes?: SelectorInput | null; };
-export type RemovalProgress = { GracePeriod: number; Kept: Array<KeptObject>; Name: string; Removed: Array<ObjectName>; Services: Array<string>; State: RemovalState; Waiting: Array<WaitingFor>; };
+export type RemovalProgress = { GracePeriod: number; Kept: Array<KeptObject>; Name: string; Removed: Array<ObjectName>; Services: Array<string>; State: OperationState; Waiting: Array<WaitingFor>; };
 export type RemovalResource = { Kind: "removal"; Metadata: Metadata; Spec: RemovalInput; Status: RemovalStatus | null; };
-export type RemovalState = "running" | "blocked" | "finished";
 export type RemovalStatus = { FinishedAt: string | null; Kept: Array<KeptObject>; Nodes: Record<string, PendingNode>; Removed: Array<ObjectName>; };
 export type Replicated = { Replicas: number | null; };
 export type ReplicatedInput = { Replicas?: number | null; };

@@ -9,6 +9,7 @@ use gantry_model::duration;
 use gantry_model::image_transfer::DistributedImage;
 use gantry_model::job::{JobProblem, JobProblemKind, Run, RunState};
 use gantry_model::node::{Availability, Node, NodeState, Reachability};
+use gantry_model::operation_status::OperationState;
 use gantry_model::service::{Service, ServiceMode, ServiceStatus, UpdateState};
 use gantry_model::task::{Task, TaskState};
 use gantry_model::time::Time;
@@ -16,7 +17,7 @@ use gantry_planner::State;
 use gantry_planner::assignment::serves;
 use gantry_planner::job::{failed_runs, invalid_schedules, problems};
 use gantry_planner::status::{is_up_to_date, latest_tasks, service_status};
-use gantry_resources::application::{Application, DeploymentState, LABEL_STACK, service_key};
+use gantry_resources::application::{Application, LABEL_STACK, service_key};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -403,7 +404,7 @@ fn was_deployed_since(state: &State, service: &Service, time: Option<Time>) -> b
     let application =
         service.spec.labels.get(LABEL_STACK).and_then(|name| state.resources().get::<Application>(name));
     application.iter().flat_map(|it| &it.status.deployments).any(|deployment| {
-        deployment.state == DeploymentState::Succeeded
+        deployment.state == OperationState::Succeeded
             && Some(deployment.started_at.into()) > time
             && deployment.applied.contains(service_key(&service.spec))
     })

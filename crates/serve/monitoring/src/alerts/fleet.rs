@@ -1,9 +1,10 @@
 //! Alerts for node pools, and for cluster-wide upgrades and reboots.
 
 use super::{Alert, Severity};
+use gantry_model::operation_status::OperationState;
 use gantry_planner::State;
 use gantry_resources::node_pool::{MachinePhase, NodePool};
-use gantry_resources::node_rollout::{NodeRollout, OperationState};
+use gantry_resources::node_rollout::NodeRollout;
 
 pub(super) fn evaluate(state: &State) -> Vec<Alert> {
     let mut alerts = Vec::new();

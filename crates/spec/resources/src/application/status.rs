@@ -1,5 +1,8 @@
 //! The status of an application and its deployments.
 
+use gantry_model::operation_status::{
+    OperationState, OperationStatus, OperationStep, OperationType, ProgressUnit,
+};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,7 +25,7 @@ impl ApplicationStatus {
 
     /// Returns the deployment in progress.
     pub fn running(&self) -> Option<&DeploymentStatus> {
-        self.deployments.last().filter(|deployment| deployment.state == DeploymentState::Running)
+        self.deployments.last().filter(|deployment| deployment.state == OperationState::Running)
     }
 
     /// Returns whether a request that was made at `generation` can be carried out. With `replace`, it would
@@ -37,37 +40,10 @@ impl ApplicationStatus {
     /// Service updates that have already started continue, but no other service is created or updated.
     pub fn cancel(&mut self, user: &str) -> bool {
         let running =
-            self.deployments.last_mut().filter(|deployment| deployment.state == DeploymentState::Running);
+            self.deployments.last_mut().filter(|deployment| deployment.state == OperationState::Running);
         let Some(deployment) = running.filter(|it| !it.stage.replaces_data()) else { return false };
-        (deployment.state, deployment.error) = (DeploymentState::Cancelled, format!("cancelled by {user}"));
+        (deployment.state, deployment.error) = (OperationState::Cancelled, format!("cancelled by {user}"));
         true
-    }
-}
-
-/// The state of a deployment.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum DeploymentState {
-    /// The deployment is in progress.
-    #[default]
-    Running,
-    /// All services are running or have completed.
-    Succeeded,
-    /// A service failed, or the deadline passed.
-    Failed,
-    /// The deployment was canceled by a user, or its submitter was removed or disabled.
-    Cancelled,
-}
-
-impl DeploymentState {
-    /// Returns the name that the API uses.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Cancelled => "cancelled",
-        }
     }
 }
 
@@ -115,7 +91,7 @@ pub struct DeploymentStatus {
     /// Release being deployed. Unset for a partial deployment.
     pub release: Option<u64>,
     /// Current or final state.
-    pub state: DeploymentState,
+    pub state: OperationState,
     /// The current or last step.
     pub stage: Stage,
     /// The tasks that carry the current step out on the nodes.
@@ -148,6 +124,24 @@ pub struct DeploymentStatus {
 }
 
 impl DeploymentStatus {
+    /// Returns the deployment of `application` as an operation.
+    pub fn operation(&self, application: &str) -> OperationStatus {
+        let message = match self.stage {
+            _ if self.state.has_ended() => &self.reason(),
+            Stage::Snapshot => "taking a snapshot of the data",
+            Stage::CopyData => "copying the snapshot",
+            Stage::StopServices | Stage::SwapData => "stopping the services to replace their data",
+            Stage::RevertData => "putting the previous data back",
+            Stage::ReleasePorts | Stage::AcquirePorts | Stage::Services => "",
+        };
+        let services = self.progress.iter().map(|(key, it)| OperationStep::new(key, &it.message, it.done));
+        let mut status = OperationStatus::new(OperationType::Deployment, application, self.state, message)
+            .with_steps(services.collect(), ProgressUnit::Services);
+        let is_down = "is down. The node's containers will start when the node reconnects";
+        status.steps.splice(..0, self.down_nodes.iter().map(|host| OperationStep::new(host, is_down, true)));
+        status
+    }
+
     /// If the deployment failed or was canceled, returns a one-line summary of the reasons. If there are no
     /// errors, returns an empty string.
     pub fn reason(&self) -> String {

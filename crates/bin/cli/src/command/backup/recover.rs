@@ -3,6 +3,7 @@
 use super::{ago, read_password, s3_variables};
 use crate::command::prompt;
 use crate::command::swarm::restore::Addresses;
+use crate::command::{operation, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -10,22 +11,15 @@ use crate::{table, units};
 use clap::Args;
 use gantry_deploy::project::has_no_cluster;
 use gantry_endpoints::plans::{RecoverCluster, UpdateRecovery};
+use gantry_model::operation_status::OperationType;
 use gantry_resources::backup_config::BackupConfig;
 use gantry_resources::recovery::{
-    DisasterRecovery, RecoverRequest, RecoveredService, RecoveryPhase, RecoveryStatus, RecoveryUpdate,
+    DisasterRecovery, NAME, RecoverRequest, RecoveredService, RecoveryPhase, RecoveryStatus, RecoveryUpdate,
 };
 use gantry_resources::{Resource, from_value};
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long to wait for a daemon that restarts.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// In the progress bar, a service counts as this many bytes more than its backup.
-const SERVICE_WEIGHT: u64 = 50 << 20;
 
 /// Arguments of `gantry backup recover`.
 #[derive(Debug, Args)]
@@ -192,44 +186,8 @@ async fn ask_for_nodes(context: &Context) -> Result<()> {
 
 /// Shows the progress until nothing more happens without a user.
 async fn follow(context: &Context) -> Result<RecoveryStatus> {
-    let style = ProgressStyle::with_template("[{bar:30}] {percent}% {elapsed} {wide_msg}");
-    let bar = ProgressBar::no_length()
-        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> "));
-    let (mut shown, mut answered) = (BTreeMap::new(), Instant::now());
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let status = match status(context).await {
-            Err(Error::Connect { .. } | Error::Http { .. } | Error::Daemon { status: 500.., .. })
-                if answered.elapsed() < OUTAGE_TIMEOUT =>
-            {
-                continue;
-            }
-            status => {
-                status?.ok_or_else(|| Error::Stream("another user has ended the recovery".to_owned()))?
-            }
-        };
-        answered = Instant::now();
-        let (mut done, mut total) = (0, 0);
-        for (name, service) in &status.services {
-            let line = match (service.phase.as_str(), service.message.as_str()) {
-                (phase, "") => format!("{name}: {phase}"),
-                (phase, message) if message.starts_with(phase) => format!("{name}: {message}"),
-                (phase, message) => format!("{name}: {phase}: {message}"),
-            };
-            if shown.insert(name.clone(), line.clone()).as_ref() != Some(&line) && !service.phase.is_final() {
-                if bar.is_hidden() { table::line(&line) } else { bar.set_message(line) }
-            }
-            total += service.bytes + SERVICE_WEIGHT;
-            done += if service.phase >= RecoveryPhase::Restored { service.bytes } else { 0 };
-            done += if service.phase.is_final() { SERVICE_WEIGHT } else { 0 };
-        }
-        bar.set_length(total);
-        bar.set_position(done);
-        if status.is_idle {
-            bar.finish_and_clear();
-            return Ok(status);
-        }
-    }
+    operation::wait_while_running(OperationType::Recovery, NAME, context).await?;
+    status(context).await?.ok_or_else(|| Error::Stream("another user has ended the recovery".to_owned()))
 }
 
 fn report(status: &RecoveryStatus) -> Result<()> {
@@ -270,9 +228,7 @@ pub async fn confirm(context: &Context) -> Result<()> {
         ));
     }
     update(RecoveryUpdate { confirm: true, ..RecoveryUpdate::default() }, context).await?;
-    while status(context).await?.is_some() {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    resource::watch::<DisasterRecovery>(NAME, context).removed().await?;
     table::line(
         "Backups, jobs, Git deployments and notifications have resumed. The backups have a new origin.",
     );

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 /// How long to wait for the first injection to appear in the report.
 const FIRST_INJECTION_TIMEOUT: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `gantry fault create`.
 #[derive(Debug, Args)]
@@ -100,18 +99,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 /// Prints the first containers or nodes that a new fault affects. If the fault could not be injected, prints
 /// the reason instead.
 async fn report_start(name: &str, context: &Context) -> Result<()> {
-    loop {
-        let Report { mut entries, .. } = context.client.call(GetFaultReport { name: name.into() }).await?;
+    let mut watch = context.client.watch(GetFaultReport { name: name.into() });
+    let first = watch.find(|Report { mut entries, .. }| {
         entries.retain(|entry| {
             matches!(
                 entry.what,
                 FaultEvent::Began { .. } | FaultEvent::Failed { .. } | FaultEvent::HeldBack { .. }
             )
         });
-        if !entries.is_empty() {
-            entries.iter().filter_map(report::line).for_each(|line| eprintln!("{}", line[2]));
-            return Ok(());
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+        (!entries.is_empty()).then_some(entries)
+    });
+    first.await?.iter().filter_map(report::line).for_each(|line| eprintln!("{}", line[2]));
+    Ok(())
 }

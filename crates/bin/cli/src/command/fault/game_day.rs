@@ -2,21 +2,21 @@
 //! faults, so each fault expires even if this process is killed.
 
 use super::{control, report};
+use crate::client::Watch;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use crate::terminal::interrupted;
 use clap::Args;
+use futures_util::future::{select_all, try_join_all};
 use gantry_deploy::project::ensure_cluster;
-use gantry_endpoints::faults::{CreateFault, StopFault};
+use gantry_endpoints::faults::{CreateFault, GetFaultReport, StopFault};
 use gantry_model::fault::{Entry, FaultEvent, FaultSpec, Report, Settings};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Polling interval for fault reports.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for the final probe results. A timeout is needed because the report is never marked
 /// complete if the cluster leader fails.
 const PROBE_DRAIN_TIMEOUT: Duration = Duration::from_secs(35);
@@ -125,30 +125,28 @@ pub async fn play(
 
 /// Prints new report entries until all reports are complete.
 async fn follow(faults: &[FaultSpec], context: &Context) -> Result<Vec<Report>> {
-    let names: Vec<String> = faults.iter().map(|spec| spec.name.clone()).collect();
     let longest =
         faults.iter().filter_map(|spec| spec.policy().ok()).map(|policy| policy.schedule.whole()).max();
-    let give_up = Instant::now() + longest.unwrap_or_default() + RECONNECT_TIMEOUT;
+    let max_outage = longest.unwrap_or_default() + RECONNECT_TIMEOUT;
+    let watch = |it: &FaultSpec| {
+        Watch::new(&context.client, GetFaultReport { name: it.name.clone() }.into(), max_outage)
+    };
+    let mut watches: Vec<Watch<'_, Report>> = faults.iter().map(watch).collect();
+    let mut reports = try_join_all(watches.iter_mut().map(Watch::next)).await?;
     let (mut shown, mut over_since) = (Vec::<(String, Entry)>::new(), None);
+    let is_whole = |report: &Report| {
+        report.warnings.is_empty() && report.entries.iter().any(|entry| entry.what == FaultEvent::Closed)
+    };
     loop {
-        match report::fetch(&names, context).await {
-            Ok(reports) => {
-                show(&reports, &mut shown);
-                let is_whole = |report: &Report| {
-                    report.warnings.is_empty()
-                        && report.entries.iter().any(|entry| entry.what == FaultEvent::Closed)
-                };
-                if reports.iter().all(|report| report.fault.state.is_over())
-                    && (reports.iter().all(is_whole)
-                        || over_since.get_or_insert_with(Instant::now).elapsed() > PROBE_DRAIN_TIMEOUT)
-                {
-                    return Ok(reports);
-                }
-            }
-            Err(error) if error.is_not_found() || Instant::now() > give_up => return Err(error),
-            Err(_) => {}
+        show(&reports, &mut shown);
+        if reports.iter().all(|report| report.fault.state.is_over())
+            && (reports.iter().all(is_whole)
+                || over_since.get_or_insert_with(Instant::now).elapsed() > PROBE_DRAIN_TIMEOUT)
+        {
+            return Ok(reports);
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let (report, index, _) = select_all(watches.iter_mut().map(|it| Box::pin(it.next()))).await;
+        reports[index] = report?;
     }
 }
 

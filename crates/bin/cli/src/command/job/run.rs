@@ -1,17 +1,17 @@
 //! `gantry job run`
 
-use super::{find_run, graph, logs, took};
+use super::{logs, took};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
-use gantry_endpoints::jobs::{JobRunLogs, RunJob};
+use gantry_endpoints::jobs::{InspectJobRun, JobRunGraph, JobRunLogs, RunJob};
 use gantry_model::job::{Run, RunId, RunState};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Polling interval for a run's status.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a run must wait for the same reason before that is printed.
+const REASON_DELAY: Duration = Duration::from_millis(200);
 
 /// Arguments of `gantry job run`.
 #[derive(Debug, Args)]
@@ -94,33 +94,29 @@ async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Resul
 /// Returns the runs that directly depend on `run`, which must have finished. Before returning, waits until
 /// the managers have decided whether each dependent run can start.
 async fn followers(run: &Run, context: &Context) -> Result<Vec<Run>> {
-    loop {
-        let mut runs = graph(run, context).await?;
+    let mut watch = context.client.watch(JobRunGraph { id: run.job.clone(), run: run.number.to_string() });
+    let decided = watch.find(|mut runs| {
         runs.retain(|next| next.needs.iter().any(|need| need.job == run.job && need.run == run.number));
-        if !runs.iter().any(|next| next.state == RunState::Blocked && next.reason.is_empty()) {
-            return Ok(runs);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+        runs.iter().all(|next| next.state != RunState::Blocked || !next.reason.is_empty()).then_some(runs)
+    });
+    decided.await
 }
 
 /// Waits for a run to finish, printing the reason for any delay.
 pub async fn ended(run: &Run, context: &Context) -> Result<Run> {
-    let (mut before, mut said) = (String::new(), String::new());
-    loop {
-        let now = find_run(&run.job, &run.number.to_string(), context).await?;
-        if now.state.has_ended() {
-            return Ok(now);
+    let mut watch = context.client.watch(InspectJobRun { id: run.job.clone(), run: run.number.to_string() });
+    let (mut now, mut said) = (watch.next().await?, String::new());
+    while !now.state.has_ended() {
+        let is_new = !now.reason.is_empty() && now.reason != said && now.state != RunState::Stopping;
+        tokio::select! {
+            next = watch.next() => now = next?,
+            () = tokio::time::sleep(REASON_DELAY), if is_new => {
+                eprintln!("{}: run {}: {}", now.job, now.number, now.reason);
+                said.clone_from(&now.reason);
+            }
         }
-        // Report a reason only if it persists across two polls.
-        if now.reason == before && now.reason != said && !before.is_empty() && now.state != RunState::Stopping
-        {
-            eprintln!("{}: run {}: {before}", now.job, now.number);
-            said = before;
-        }
-        before = now.reason;
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
+    Ok(now)
 }
 
 fn say(run: &Run) {

@@ -1,6 +1,6 @@
 //! `gantry node add`
 
-use crate::client::segment;
+use crate::client::{Call, segment};
 use crate::command::each::each;
 use crate::command::node::update::change;
 use crate::context::Context;
@@ -13,11 +13,10 @@ use gantry_resources::node_rollout::INSTALL_PACKAGE;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Prints the node ID if the machine is in a cluster, `-` if it is not, and nothing without Gantry.
 const INSPECT: &str = "! command -v gantry >/dev/null || gantry info --format '{{or .Swarm.NodeID \"-\"}}'";
@@ -124,23 +123,21 @@ async fn node(id: &str, context: &Context) -> Result<Node> {
 
 /// Waits until a node is ready, and finishes its setup unless an earlier run or an operator has changed it.
 async fn activate(id: &str, labels: &[String], context: &Context) -> Result<Node> {
-    let started = Instant::now();
-    let found = loop {
-        let found = node(id, context).await.map_err(|error| match error.is_not_found() {
-            true => Error::invalid("the machine is in another cluster. Run `gantry swarm leave` there first"),
-            false => error,
-        })?;
-        let reachability = found.manager_status.as_ref().and_then(|status| status.reachability);
-        let has_role = found.spec.role == NodeRole::Worker || reachability == Some(Reachability::Reachable);
-        if found.status.state == NodeState::Ready && has_role {
-            break found;
-        } else if started.elapsed() > READY_TIMEOUT {
-            return Err(Error::Stream(format!(
-                "node {id} has joined but is not ready. Check that the nodes can reach each other on TCP port 2377"
-            )));
+    let mut watch = context.client.watch_json(Call::get(format!("/nodes/{}", segment(id))));
+    let ready = watch.find(|node: Node| {
+        let reachability = node.manager_status.as_ref().and_then(|status| status.reachability);
+        let has_role = node.spec.role == NodeRole::Worker || reachability == Some(Reachability::Reachable);
+        (node.status.state == NodeState::Ready && has_role).then_some(node)
+    });
+    let found = match tokio::time::timeout(READY_TIMEOUT, ready).await {
+        Ok(Err(error)) if error.is_not_found() => {
+            Err(Error::invalid("the machine is in another cluster. Run `gantry swarm leave` there first"))
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
+        Ok(found) => found,
+        Err(_) => Err(Error::Stream(format!(
+            "node {id} has joined but is not ready. Check that the nodes can reach each other on TCP port 2377"
+        ))),
+    }?;
     if found.previous_spec.is_none() && found.spec.availability == Availability::Pause {
         let labels = labels.iter().map(|label| label.split_once('=').unwrap_or((label, "")));
         change(id, context, |spec| {

@@ -15,7 +15,6 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long `create` waits for the provider's first answer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -166,27 +165,15 @@ async fn create(provider: String, settings: &Settings, context: &Context) -> Res
         )));
     }
     resource::put(name, &settings.apply(NodePool { provider, ..NodePool::default() })?, context).await?;
-    let (filter, started) = ([format!("name={name}")], std::time::Instant::now());
-    while started.elapsed() < CHECK_TIMEOUT {
-        let found = context.client.resources(NodePool::KIND, &filter).await?;
-        let status = found
-            .iter()
-            .find(|it| it.metadata.name == *name)
-            .map(|it| from_value::<NodePoolStatus>(&it.status));
-        match status {
-            Some(Ok(status)) if !status.list_error.is_empty() => {
-                resource::remove::<NodePool>(name, context).await?;
-                // The user's next command is probably another attempt with this name.
-                while started.elapsed() < CHECK_TIMEOUT
-                    && resource::get::<NodePool>(name, context).await?.is_some()
-                {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-                return Err(Error::Stream(format!("cannot create node pool {name}: {}", status.list_error)));
-            }
-            Some(Err(_)) => tokio::time::sleep(POLL_INTERVAL).await,
-            _ => break,
-        }
+    let mut watch = resource::watch::<NodePool>(name, context);
+    let checked = watch.find(|it| from_value::<NodePoolStatus>(&it.status).ok());
+    if let Ok(status) = tokio::time::timeout(CHECK_TIMEOUT, checked).await
+        && let Some(error) = Some(status?.list_error).filter(|it| !it.is_empty())
+    {
+        resource::remove::<NodePool>(name, context).await?;
+        // The user's next command is probably another attempt with this name.
+        drop(tokio::time::timeout(CHECK_TIMEOUT, watch.removed()).await);
+        return Err(Error::Stream(format!("cannot create node pool {name}: {error}")));
     }
     table::line(name);
     Ok(())

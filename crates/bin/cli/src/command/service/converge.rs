@@ -12,8 +12,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Interval between service status polls.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the wait is reconsidered without a change of the service or its tasks.
+const TICK: Duration = Duration::from_secs(1);
 /// How long tasks must stay running before the service counts as converged. Used if the service does not set
 /// its own monitor period.
 const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
@@ -60,12 +60,17 @@ pub async fn wait(id: &str, quiet: bool, context: &Context) -> Result<()> {
 async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
     let mut view = View::new(quiet);
     let mut stable_since: Option<Instant> = None;
+    let mut services = context.client.watch_json(Call::get(format!("/services/{}", segment(id))));
+    let mut service: Value = services.next().await?;
+    if is_transient(&service) {
+        return Ok(());
+    }
+    let query = Query::new().filters(&[format!("service={}", service.text("ID"))])?;
+    let mut task_lists = context.client.watch_json(Call::get("/tasks").query(query));
+    let mut tasks: Vec<Value> = task_lists.next().await?;
     loop {
-        let service = context.client.get(format!("/services/{}", segment(id))).await?;
-        if is_transient(&service) {
-            return Ok(());
-        }
-        let progress = read(&service, context).await?;
+        let progress = read(&service, &tasks, context).await?;
+        let mut next_tick = TICK;
         view.show(&progress);
         if awaits_promotion(&service) {
             settled(context).await?;
@@ -78,7 +83,7 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
             view.finish();
             return Err(Error::Stream(message));
         }
-        if progress.converged() && !update.running() && !is_stopping_writer(&service, context).await? {
+        if progress.converged() && !update.running() && !has_stopping_writer(&tasks, context).await {
             let monitor = monitor(&service, &update, &progress);
             let since = *stable_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= monitor {
@@ -86,34 +91,36 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
                 view.verified(service.text("Spec.Name"));
                 return update.outcome();
             }
-            view.verifying(monitor.saturating_sub(since.elapsed()));
+            let remaining = monitor.saturating_sub(since.elapsed());
+            view.verifying(remaining);
+            next_tick = remaining.min(TICK);
         } else {
             stable_since = None;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::select! {
+            next = services.next() => service = next?,
+            next = task_lists.next() => tasks = next?,
+            () = tokio::time::sleep(next_tick) => {}
+        }
     }
 }
 
 /// Returns whether the service has a task that mounts a volume and is still shutting down. Such a task may
 /// still write to the volume. The command waits for the task because users often scale a service to zero and
 /// then immediately copy its volume.
-async fn is_stopping_writer(service: &Value, context: &Context) -> Result<bool> {
-    let query = Query::new().filters(&[format!("service={}", service.text("ID"))])?;
-    let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
-    for task in
-        tasks.list("").iter().filter(|task| matches!(task.text("DesiredState"), "shutdown" | "remove"))
-    {
+async fn has_stopping_writer(tasks: &[Value], context: &Context) -> bool {
+    for task in tasks.iter().filter(|task| matches!(task.text("DesiredState"), "shutdown" | "remove")) {
         if STATES.contains(&task.text("Status.State"))
             && !task.list("Status.ContainerStatus.GantryVolumes").is_empty()
         {
             // A node that is down would never report that the task stopped.
             let node = context.client.get::<Value>(format!("/nodes/{}", segment(task.text("NodeID")))).await;
             if node.is_ok_and(|node| node.text("Status.State") == "ready") {
-                return Ok(true);
+                return true;
             }
         }
     }
-    Ok(false)
+    false
 }
 
 /// Returns how long tasks must stay running before the service counts as converged.
@@ -171,9 +178,7 @@ impl Update {
     }
 }
 
-async fn read(service: &Value, context: &Context) -> Result<Progress> {
-    let query = Query::new().filters(&[format!("service={}", service.text("ID"))])?;
-    let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
+async fn read(service: &Value, tasks: &[Value], context: &Context) -> Result<Progress> {
     let mode = service.at("Spec.Mode");
     let global = !mode.at("Global").is_null() || !mode.at("GlobalJob").is_null();
     let up: Vec<String> = if global {
@@ -183,7 +188,7 @@ async fn read(service: &Value, context: &Context) -> Result<Progress> {
     } else {
         Vec::new()
     };
-    Ok(progress(service, tasks.list(""), &up))
+    Ok(progress(service, tasks, &up))
 }
 
 /// Returns whether a task matches its service's current spec. A task matches if it has the same spec version

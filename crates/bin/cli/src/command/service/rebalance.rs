@@ -1,14 +1,16 @@
 //! `gantry service rebalance`
 
 use crate::client::segment;
+use crate::command::operation;
 use crate::command::{cluster, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
 use gantry_model::duration;
+use gantry_model::operation_status::OperationState;
+use gantry_model::operation_status::OperationType;
 use gantry_model::service::Service;
-use gantry_resources::node_rollout::OperationState;
 use gantry_resources::rebalance::{NAME, Rebalance};
 use std::time::Duration;
 
@@ -59,27 +61,13 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 async fn follow(context: &Context) -> Result<()> {
-    let mut last_message = String::new();
-    loop {
-        let (_, status) = cluster::poll::<Rebalance>(context).await?;
-        match status.state {
-            OperationState::Running if status.message == last_message => {}
-            OperationState::Running => table::line(&status.message),
-            OperationState::Failed => return Err(Error::Stream(status.message)),
-            OperationState::Succeeded => {
-                status
-                    .skipped
-                    .iter()
-                    .for_each(|(name, reason)| table::line(&format!("skipped {name}: {reason}")));
-                table::line(&format!(
-                    "Moved {} {}.",
-                    status.moved,
-                    if status.moved == 1 { "task" } else { "tasks" }
-                ));
-                break;
-            }
-        }
-        last_message = status.message;
+    let last = operation::wait(OperationType::Rebalance, NAME, context).await?;
+    if last.state != OperationState::Succeeded {
+        return Err(Error::Stream(last.message));
+    }
+    if let Some((_, status)) = resource::get::<Rebalance>(NAME, context).await? {
+        status.skipped.iter().for_each(|(name, reason)| table::line(&format!("skipped {name}: {reason}")));
+        table::line(&format!("Moved {} {}.", status.moved, if status.moved == 1 { "task" } else { "tasks" }));
     }
     Ok(())
 }

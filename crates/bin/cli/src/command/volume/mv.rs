@@ -1,24 +1,22 @@
 //! `gantry volume move`
 
 use crate::command::inspect::{Kind, object};
+use crate::command::{operation, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
-use crate::progress::{ProgressOutput, View};
 use crate::table;
 use clap::Args;
 use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
+use gantry_model::operation_status::{OperationState, OperationType};
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
 use gantry_resources::{RawResource, Resource};
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long to keep polling while the daemon or the leader is unavailable.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for the leader to roll back a canceled move.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -119,25 +117,9 @@ pub(super) async fn hostname(id: &str, context: &Context) -> String {
     node.map_or_else(|_| id.to_owned(), |node| node.text("Description.Hostname").to_owned())
 }
 
-/// Fetches a move's status, retrying during leader elections and daemon restarts.
-async fn poll(volume: &str, context: &Context) -> Result<VolumeMoveStatus> {
-    let begun = Instant::now();
-    loop {
-        match inspect(volume, context).await {
-            Err(error) if error.is_not_found() => {
-                return Err(Error::invalid(format!("the move of volume {volume} was canceled")));
-            }
-            Err(Error::Connect { .. } | Error::Http { .. } | Error::Daemon { status: 500.., .. })
-                if begun.elapsed() < OUTAGE_TIMEOUT => {}
-            other => return other,
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
 /// Displays a move's progress until it ends. Succeeds only if the services are running on the target node.
 async fn follow(volume: &str, context: &Context) -> Result<()> {
-    let mut status = poll(volume, context).await?;
+    let status = resource::watch::<VolumeMove>(volume, context).next().await.and_then(status)?;
     let (source, target) =
         (hostname(status.source.as_str(), context).await, hostname(status.target.as_str(), context).await);
     table::line(&format!("Moving {} from {source} to {target}", status.records.join(", ")));
@@ -152,44 +134,18 @@ async fn follow(volume: &str, context: &Context) -> Result<()> {
             "WARNING: the snapshots of application {name} do not move. They will be deleted, and `gantry rollback --with-data` cannot use them"
         );
     }
-    let mut view = View::new(ProgressOutput::Stdout);
-    loop {
-        let text = match describe(status.phase) {
-            step if status.phase.is_active() && !status.message.is_empty() => {
-                format!("{step}: {}", status.message)
-            }
-            step => step.to_owned(),
-        };
-        view.step(volume, &text, status.copied_bytes, status.total_bytes);
-        if !status.phase.is_active() {
-            break;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-        status = poll(volume, context).await?;
-    }
-    view.finish();
-    if status.phase != MovePhase::Succeeded {
+    let last = operation::wait(OperationType::VolumeMove, volume, context).await?;
+    if last.state != OperationState::Succeeded {
         return Err(Error::Stream(format!(
             "failed to move volume {volume} to node {target}: {}",
-            status.message
+            last.message
         )));
     }
-    if !status.message.is_empty() {
-        eprintln!("WARNING: {}", status.message);
+    table::line(&format!("{volume}: Moved"));
+    if !last.message.is_empty() {
+        eprintln!("WARNING: {}", last.message);
     }
     Ok(())
-}
-
-fn describe(phase: MovePhase) -> &'static str {
-    match phase {
-        MovePhase::New | MovePhase::Copying => "Copying",
-        MovePhase::Stopping => "Stopping the services",
-        MovePhase::Syncing => "Copying remaining changes",
-        MovePhase::Publishing | MovePhase::Starting => "Starting the services",
-        MovePhase::Cleaning => "Removing the old copy",
-        MovePhase::Succeeded => "Moved",
-        MovePhase::Failed => "Failed",
-    }
 }
 
 async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
@@ -206,24 +162,20 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
         )));
     }
     context.client.call(RemoveResource { kind: VolumeMove::KIND.into(), name: name.to_owned() }).await?;
-    let begun = Instant::now();
-    while begun.elapsed() < CANCEL_TIMEOUT {
-        match inspect(name, context).await {
-            Ok(status) if status.phase.is_active() => tokio::time::sleep(POLL_INTERVAL).await,
-            Ok(status) if status.phase == MovePhase::Succeeded && was_active => {
-                return Err(Error::invalid(format!(
-                    "cannot cancel the move of volume {volume} because the move has already succeeded"
-                )));
-            }
-            Err(error) if !error.is_not_found() => return Err(error),
-            _ => {
-                table::line(volume);
-                return Ok(());
-            }
+    let mut watch = resource::watch::<VolumeMove>(name, context);
+    let ended = watch.find(|it| Some(status(it).ok()?.phase).filter(|phase| !phase.is_active()));
+    match tokio::time::timeout(CANCEL_TIMEOUT, ended).await {
+        Ok(Ok(MovePhase::Succeeded)) if was_active => Err(Error::invalid(format!(
+            "cannot cancel the move of volume {volume} because the move has already succeeded"
+        ))),
+        Ok(Err(error)) if !error.is_not_found() => Err(error),
+        Ok(_) => {
+            table::line(volume);
+            Ok(())
         }
+        Err(_) => Err(Error::invalid(format!(
+            "the move of volume {volume} is still in progress. The new node may have the only copy of the \
+             data. To check the status of the move, run `gantry volume ls --cluster`"
+        ))),
     }
-    Err(Error::invalid(format!(
-        "the move of volume {volume} is still in progress. The new node may have the only copy of the \
-         data. To check the status of the move, run `gantry volume ls --cluster`"
-    )))
 }

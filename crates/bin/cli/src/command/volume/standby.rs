@@ -18,9 +18,8 @@ use gantry_resources::volume_standby::{VolumeStandby, VolumeStandbyStatus};
 use gantry_resources::{RawResource, Resource};
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for the node to turn its copy into the volume.
 const PROMOTE_TIMEOUT: Duration = Duration::from_mins(2);
 
@@ -190,19 +189,14 @@ pub async fn promote(PromoteArguments { force, volume }: PromoteArguments, conte
         )));
     }
     context.client.call(request(false)).await?;
-    let begun = Instant::now();
-    loop {
-        let now = inspect(&volume, context).await?;
-        if now.source.id == status.id {
-            table::line(&format!("Volume {volume} is now on node {new}"));
-            return Ok(());
-        }
-        if begun.elapsed() > PROMOTE_TIMEOUT {
-            return Err(Error::invalid(format!(
-                "node {new} has not promoted its copy of volume {volume} yet, and keeps trying; see \
-                 `gantry volume standby ls`"
-            )));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let mut watch = crate::command::resource::watch::<VolumeStandby>(&volume, context);
+    let promoted = watch.find(|it| status_of(&it).ok().filter(|now| now.source.id == status.id));
+    tokio::time::timeout(PROMOTE_TIMEOUT, promoted).await.map_err(|_| {
+        Error::invalid(format!(
+            "node {new} has not promoted its copy of volume {volume} yet, and keeps trying; see \
+             `gantry volume standby ls`"
+        ))
+    })??;
+    table::line(&format!("Volume {volume} is now on node {new}"));
+    Ok(())
 }

@@ -17,10 +17,11 @@ use crate::{member, plans, volume};
 use gantry_model::backup::BackupRef;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
+use gantry_model::operation_status::OperationState;
 use gantry_model::plan::{PlanRequest, PlanState};
 use gantry_model::service::Service;
 use gantry_resources::application::api::LifecycleRequest;
-use gantry_resources::application::{Application, DeploymentState, Write, service_key};
+use gantry_resources::application::{Application, Write, service_key};
 use gantry_resources::recovery::{
     DisasterRecovery, NAME, RecoveredService, RecoveryPhase as Phase, RecoveryStatus,
 };
@@ -413,9 +414,9 @@ impl<'p> Pass<'p> {
         let deployment =
             application::status(self.state, &item.application).deployments.pop().unwrap_or_default();
         match deployment.state {
-            DeploymentState::Running => (Phase::Starting, String::new()),
-            DeploymentState::Succeeded => (Phase::Running, String::new()),
-            DeploymentState::Failed | DeploymentState::Cancelled => (Phase::Failed, deployment.reason()),
+            OperationState::Running | OperationState::Blocked => (Phase::Starting, String::new()),
+            OperationState::Succeeded => (Phase::Running, String::new()),
+            OperationState::Failed | OperationState::Cancelled => (Phase::Failed, deployment.reason()),
         }
     }
 }

@@ -16,13 +16,13 @@ use crate::resource::{Resources, Typed};
 use crate::state::State;
 use crate::write::{self, Target};
 use gantry_model::id::{ResourceId, ServiceId};
+use gantry_model::operation_status::OperationState;
 use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
 use gantry_model::task::TaskState;
 use gantry_rbac::record::{RecordType, User};
 use gantry_resources::Resource as _;
 use gantry_resources::application::{
-    Application, Component, DeploymentState, DeploymentStatus, Failure, LABEL_STACK, Recreate, Stage, Write,
-    service_key,
+    Application, Component, DeploymentStatus, Failure, LABEL_STACK, Recreate, Stage, Write, service_key,
 };
 use gantry_resources::release::Release;
 use jiff::{SignedDuration, Timestamp};
@@ -147,7 +147,7 @@ impl Step<'_> {
             return Ok(());
         }
         if let Some(user) = spec.submitter.as_deref().filter(|user| !is_active(&self.state, user)) {
-            self.status.state = DeploymentState::Cancelled;
+            self.status.state = OperationState::Cancelled;
             self.status.error = format!("cancelled because user {user} was removed or disabled");
             return Ok(());
         }
@@ -176,7 +176,7 @@ impl Step<'_> {
             self.status.stage = Stage::Services;
         }
         // Unchanged services need no write, so their dependents can proceed in the same step.
-        while self.plan.changes.is_empty() && self.status.state == DeploymentState::Running {
+        while self.plan.changes.is_empty() && self.status.state == OperationState::Running {
             let applied = self.status.applied.len();
             self.advance_services(timers)?;
             if self.status.applied.len() == applied {
@@ -240,17 +240,17 @@ impl Step<'_> {
             timers.settled = None;
             if due.is_empty() && spec.deadline.is_some_and(|deadline| self.has_passed(deadline)) {
                 self.status.error = format!("timed out waiting for {}", unfinished.join(", "));
-                self.end(&rollout, DeploymentState::Failed);
+                self.end(&rollout, OperationState::Failed);
             }
         } else if !rollout.failures().is_empty() {
-            self.end(&rollout, DeploymentState::Failed);
+            self.end(&rollout, OperationState::Failed);
         } else if status.changed.is_empty()
             || self.has_passed(*timers.settled.get_or_insert(self.now) + stable_period)
         {
             self.remove(&spec.remove_last)?;
-            self.end(&rollout, DeploymentState::Succeeded);
+            self.end(&rollout, OperationState::Succeeded);
             if let Err(error) = self.start_faults() {
-                (self.status.state, self.status.error) = (DeploymentState::Failed, error.to_string());
+                (self.status.state, self.status.error) = (OperationState::Failed, error.to_string());
             }
         }
         Ok(())
@@ -290,7 +290,7 @@ impl Step<'_> {
         }
     }
 
-    fn end(&mut self, rollout: &Rollout<'_>, state: DeploymentState) {
+    fn end(&mut self, rollout: &Rollout<'_>, state: OperationState) {
         rollout.report(&self.state, &mut self.status, self.now);
         (self.status.state, self.status.failures) = (state, rollout.failures());
         if self.status.error.is_empty() {
@@ -463,9 +463,9 @@ impl Step<'_> {
 
     fn write_status(mut self, advanced: Result<(), Failure>) {
         if let Err(refusal) = advanced {
-            (self.status.state, self.status.failures) = (DeploymentState::Failed, vec![refusal]);
+            (self.status.state, self.status.failures) = (OperationState::Failed, vec![refusal]);
         }
-        if self.status.state == DeploymentState::Failed
+        if self.status.state == OperationState::Failed
             && self.status.has_swapped
             && !self.status.stage.replaces_data()
         {
@@ -480,14 +480,14 @@ impl Step<'_> {
         status.deployments.pop();
         status.deployments.push(self.status.clone());
         self.extend(vec![Change::replace(self.application.raw.with_status(&status).into())]);
-        if self.status.state == DeploymentState::Running {
+        if self.status.state == OperationState::Running {
             return;
         }
         // Finish the release in the same batch, so that clients see both complete together.
         self.extend(releases::finish(&self.state, &self.application.metadata.name));
         // Do this last, so the secrets of a newly expired release are removed along with the release.
         let Typed { metadata, spec, .. } = self.application;
-        if self.status.state == DeploymentState::Succeeded && spec.prune && !self.status.changed.is_empty() {
+        if self.status.state == OperationState::Succeeded && spec.prune && !self.status.changed.is_empty() {
             self.extend(releases::remove_unused_data(&self.state, &metadata.name));
         }
     }

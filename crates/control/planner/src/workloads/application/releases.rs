@@ -10,10 +10,9 @@ use crate::state::State;
 use crate::{status, usage};
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::ResourceId;
+use gantry_model::operation_status::OperationState;
 use gantry_model::service::{Service, ServiceSpec};
-use gantry_resources::application::{
-    Application, Component, DeploymentState, LABEL_STACK, Recreate, is_part_of,
-};
+use gantry_resources::application::{Application, Component, LABEL_STACK, Recreate, is_part_of};
 use gantry_resources::release::{Release, ReleaseState, ReleaseStatus};
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use std::collections::BTreeSet;
@@ -120,12 +119,12 @@ fn status_of(state: &State, release: Typed<'_, Release>) -> ReleaseStatus {
     let deployment = deployments.find(|deployment| deployment.release == Some(release.spec.number));
     match (release.status.state, deployment.map(|it| (it.state, it.reason()))) {
         (own, _) if own.is_final() => release.status.clone(),
-        (_, Some((DeploymentState::Running, _))) => release.status.clone(),
-        (ReleaseState::Staged, _) | (_, Some((DeploymentState::Succeeded, _))) => {
+        (_, Some((OperationState::Running | OperationState::Blocked, _))) => release.status.clone(),
+        (ReleaseState::Staged, _) | (_, Some((OperationState::Succeeded, _))) => {
             staged_status(state, release)
         }
-        (_, Some((DeploymentState::Failed, reason))) => ended(ReleaseState::Failed, reason),
-        (_, Some((DeploymentState::Cancelled, reason))) => ended(ReleaseState::Cancelled, reason),
+        (_, Some((OperationState::Failed, reason))) => ended(ReleaseState::Failed, reason),
+        (_, Some((OperationState::Cancelled, reason))) => ended(ReleaseState::Cancelled, reason),
         (_, None) => {
             let reason = "the deployment that created this release no longer exists";
             ended(ReleaseState::Cancelled, reason.to_owned())

@@ -10,9 +10,10 @@ use crate::status::answers;
 use crate::volume;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, Node};
+use gantry_model::operation_status::OperationState;
 use gantry_model::service::Service;
 use gantry_model::task_volume::{aside_name, is_below, snapshot_name};
-use gantry_resources::application::{Application, DeploymentState, LABEL_DIR, LABEL_STACK, is_part_of};
+use gantry_resources::application::{Application, LABEL_DIR, LABEL_STACK, is_part_of};
 use gantry_resources::release::{Release, ReleaseState};
 use gantry_resources::snapshot::{DataSnapshot, NodeData, ReleaseData};
 use gantry_resources::volume::Volume;
@@ -314,8 +315,8 @@ pub fn reset(state: &State) -> Vec<Change> {
         let last = status
             .deployments
             .last_mut()
-            .filter(|it| it.state == DeploymentState::Running && it.stage.replaces_data())?;
-        (last.state, last.error) = (DeploymentState::Cancelled, "the cluster state was restored".to_owned());
+            .filter(|it| it.state == OperationState::Running && it.stage.replaces_data())?;
+        (last.state, last.error) = (OperationState::Cancelled, "the cluster state was restored".to_owned());
         Some(Change::force(application.raw.with_status(&status).into()))
     };
     state.resources().all::<Application>().filter_map(end).collect()

@@ -6,6 +6,7 @@ use crate::world::{World, node, replicated};
 use gantry_model::container::Mount;
 use gantry_model::id::ServiceId;
 use gantry_model::node::Availability;
+use gantry_model::operation_status::OperationState;
 use gantry_model::service::{
     FailureAction, LIFECYCLE_LABEL, RestartCondition, ServiceMode, ServiceSpec, TaskRestartPolicy,
     UpdateState,
@@ -15,7 +16,7 @@ use gantry_planner::Change;
 use gantry_planner::application::data::Proposal;
 use gantry_planner::status::service_status;
 use gantry_resources::application::api::DeployRequest;
-use gantry_resources::application::{Condition, Dependency, DeploymentState, LABEL_STACK, Recreate};
+use gantry_resources::application::{Condition, Dependency, LABEL_STACK, Recreate};
 use gantry_resources::volume::Volume;
 use std::sync::Arc;
 
@@ -50,7 +51,7 @@ fn deployed(nodes: usize, services: Services) -> (Cluster, ServiceId) {
     let mut cluster = Cluster::new(nodes);
     cluster.world.unhealthy.insert("sick".into());
     cluster.world.unstartable.insert("typo".into());
-    assert_eq!(cluster.deploy(services).state, DeploymentState::Succeeded);
+    assert_eq!(cluster.deploy(services).state, OperationState::Succeeded);
     let id = cluster.service("app").expect("the service").id.clone();
     (cluster, id)
 }
@@ -79,7 +80,7 @@ fn an_old_version_is_not_started_on_data_that_a_new_one_has_written_to() {
     assert!(ended.reason().contains("still restarting"), "{ended:?}");
     // The third version writes nothing, but the spec before this unfinished update is still the first.
     let ended = cluster.deploy(stateful("typo"));
-    assert_eq!((ended.state, cluster.image("app")), (DeploymentState::Failed, "typo"));
+    assert_eq!((ended.state, cluster.image("app")), (OperationState::Failed, "typo"));
     cluster.world.steps(600);
     let update = cluster.world.service(&app).update_status.expect("an update");
     assert!(update.state == UpdateState::Paused && update.message.contains("may have written"), "{update:?}");
@@ -113,7 +114,7 @@ fn an_old_version_is_not_started_on_data_that_another_service_has_migrated() {
         [("compose", "migrate:1", "db:1"), ("compose", "migrate:2", "typo"), ("once", "migrate:1", "typo")]
     {
         let (mut cluster, _) = deployed(1, release(lifecycle, "migrate:1", "db:1"));
-        assert_eq!(cluster.deploy(release(lifecycle, migration, "typo")).state, DeploymentState::Failed);
+        assert_eq!(cluster.deploy(release(lifecycle, migration, "typo")).state, OperationState::Failed);
         assert_eq!(cluster.image("app"), image);
     }
 }
@@ -145,7 +146,7 @@ fn an_update_waits_for_a_writer_that_is_unhealthy_or_restarts() {
                 cluster.world.broken.clear();
             }
         });
-        assert_eq!((ended.state, cluster.image("app")), (DeploymentState::Succeeded, image));
+        assert_eq!((ended.state, cluster.image("app")), (OperationState::Succeeded, image));
         assert_eq!(cluster.world.running(&app)[0].restart_count > 0, image == "broken");
     }
 }
@@ -176,7 +177,7 @@ fn an_update_that_continues_after_failures_obeys_the_restart_policy() {
         spec.update_config.get_or_insert_default().failure_action = Some(FailureAction::Continue);
     }));
     cluster.world.steps(20);
-    assert_eq!(ended.state, DeploymentState::Failed);
+    assert_eq!(ended.state, OperationState::Failed);
     assert_eq!(states(&cluster.world, &app), [TaskState::Running, TaskState::Failed]);
 }
 
@@ -194,7 +195,7 @@ fn a_one_off_service_runs_once_at_each_deployment_and_its_old_version_never_agai
     cluster.world.short.insert("once".into());
     cluster.deploy(with_dependent("once"));
     assert_eq!(Vec::from_iter(cluster.deploy(with_dependent("once")).changed), ["app"]);
-    assert_eq!(cluster.deploy(with_dependent("broken")).state, DeploymentState::Failed);
+    assert_eq!(cluster.deploy(with_dependent("broken")).state, OperationState::Failed);
     cluster.world.steps(20);
     let app = &cluster.service("app").expect("the service").id;
     assert_eq!(states(&cluster.world, app), [TaskState::Complete, TaskState::Complete, TaskState::Failed]);
@@ -339,7 +340,7 @@ fn restarts_keep_each_container_on_its_node_and_other_changes_replace_it() {
     let first = containers(&cluster, &app);
     for _ in 0..2 {
         let before = cluster.world.running(&app)[0].id.clone();
-        assert_eq!(cluster.deploy(services("web:1", 2, Recreate::Restart)).state, DeploymentState::Succeeded);
+        assert_eq!(cluster.deploy(services("web:1", 2, Recreate::Restart)).state, OperationState::Succeeded);
         assert_ne!(cluster.world.running(&app)[0].id, before);
         assert_eq!(containers(&cluster, &app), first);
     }
@@ -432,7 +433,7 @@ fn starting_one_replica_leaves_the_others_running() {
             let status = service_status(&cluster.world.state, &cluster.world.service(&app));
             assert!(status.running_tasks > 0, "replica {stopped}, parallelism {parallelism}");
         });
-        assert_eq!((ended.state, containers(&cluster, &app)), (DeploymentState::Succeeded, first));
+        assert_eq!((ended.state, containers(&cluster, &app)), (OperationState::Succeeded, first));
         let running = Vec::from_iter(cluster.world.running(&app).into_iter().map(|it| it.id.clone()));
         assert!(running.len() == 2 && running.contains(&sibling.id) && !running.contains(&task.id));
     }
@@ -451,7 +452,7 @@ fn a_failed_replica_is_started_alone_even_while_the_service_is_scaled() {
     cluster.world.apply(&[Change::Status { task: running[0].id.clone(), status }]);
     cluster.world.steps(3);
     cluster.submit(replicas(3)).expect("a deployment");
-    assert_eq!(cluster.finish_with(|_| ()).state, DeploymentState::Succeeded);
+    assert_eq!(cluster.finish_with(|_| ()).state, OperationState::Succeeded);
     let after = cluster.world.running(&app);
     assert!(after.len() == 3 && after.iter().any(|task| task.id == running[1].id));
 }
@@ -470,6 +471,6 @@ fn a_stopped_replica_on_a_drained_node_does_not_hold_up_a_global_service() {
     cluster.world.steps(3);
     let other = cluster.world.running(&app).into_iter().find(|it| it.id != task.id).expect("a replica");
     cluster.submit(services).expect("a deployment");
-    assert_eq!(cluster.finish_with(|_| ()).state, DeploymentState::Succeeded);
+    assert_eq!(cluster.finish_with(|_| ()).state, OperationState::Succeeded);
     assert!(cluster.world.running(&app).iter().any(|it| it.id == other.id), "the other was restarted");
 }

@@ -14,6 +14,7 @@ use crate::world::{World, node, replicated};
 use gantry_model::fault::{FaultSpec, Settings};
 use gantry_model::id::{ConfigId, SecretId};
 use gantry_model::network::{Network, NetworkSpec};
+use gantry_model::operation_status::OperationState;
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::{
     ConfigReference, FileTarget, NetworkAttachmentConfig, SecretReference, ServiceSpec,
@@ -30,7 +31,7 @@ use gantry_resources::application::api::ObjectName;
 use gantry_resources::application::{Application, Component, LABEL_PROJECT, LABEL_STACK, Write};
 use gantry_resources::release::Release;
 use gantry_resources::removal::{
-    NodeCleanupResult, Removal, RemovalProgress, RemovalRequest, RemovalState, Selector, VolumePolicy,
+    NodeCleanupResult, Removal, RemovalProgress, RemovalRequest, Selector, VolumePolicy,
 };
 
 const NAME: &str = "shop";
@@ -422,7 +423,7 @@ fn a_removal_that_waits_for_a_node_blocks_only_deployments_of_the_same_data() {
     cluster.run(10);
     let progress = cluster.progress(&name);
     let waiting = Vec::from_iter(progress.waiting.iter().map(|it| (it.node.as_str(), it.volumes.join(" "))));
-    assert_eq!((progress.state, waiting), (RemovalState::Blocked, vec![("host2", "shop_data".to_owned())]));
+    assert_eq!((progress.state, waiting), (OperationState::Blocked, vec![("host2", "shop_data".to_owned())]));
     assert_eq!(cluster.owned(), [PASSWORD], "the data still needs its password");
 
     let conflict = |spec: ServiceSpec| {
@@ -438,7 +439,7 @@ fn a_removal_that_waits_for_a_node_blocks_only_deployments_of_the_same_data() {
     let volumes = &request.snapshot.as_ref().unwrap().volumes;
     assert_eq!((asked, volumes), (&node(2), &labels(&[("shop_data", "1")])));
     cluster.run(2);
-    assert_eq!((cluster.progress(&name).state, cluster.owned().len()), (RemovalState::Finished, 0));
+    assert_eq!((cluster.progress(&name).state, cluster.owned().len()), (OperationState::Succeeded, 0));
     cluster.up(spec).unwrap();
 }
 

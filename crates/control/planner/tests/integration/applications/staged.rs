@@ -3,10 +3,10 @@
 use super::{Cluster, Services, component, labels};
 use crate::world::{replicated, set_image};
 use gantry_model::network::NetworkSpec;
+use gantry_model::operation_status::OperationState;
 use gantry_model::service::{NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::update_strategy::{STRATEGY_LABEL, WEIGHT_LABEL};
 use gantry_planner::{Change, Object, edit, promote};
-use gantry_resources::application::DeploymentState;
 
 const STRATEGIES: [&str; 2] = ["blue-green", "canary"];
 
@@ -67,7 +67,7 @@ impl Cluster {
     #[track_caller]
     fn roll_back(&mut self, services: Services, image: &str) {
         self.is_rollback = true;
-        assert_eq!(self.deploy(services).state, DeploymentState::Succeeded);
+        assert_eq!(self.deploy(services).state, OperationState::Succeeded);
         self.is_rollback = false;
         assert_eq!(self.web().staged_update, None);
         self.world.steps(3);
@@ -191,7 +191,7 @@ fn a_rollback_may_change_what_a_staged_update_must_keep() {
     let network = NetworkAttachmentConfig { target: "back".into(), ..NetworkAttachmentConfig::default() };
     attached.get_mut("web").unwrap().spec.task_template.networks.push(network);
     cluster.deploy(attached);
-    assert_eq!(cluster.deploy(web("blue-green", "web:1")).state, DeploymentState::Failed);
+    assert_eq!(cluster.deploy(web("blue-green", "web:1")).state, OperationState::Failed);
     cluster.roll_back(web("blue-green", "web:1"), "web:1");
 }
 
@@ -199,7 +199,7 @@ fn a_rollback_may_change_what_a_staged_update_must_keep() {
 fn a_rollback_that_fails_is_reported_and_keeps_the_stable_version() {
     let mut cluster = Cluster::staged("blue-green");
     cluster.is_rollback = true;
-    assert_eq!(cluster.deploy(web("blue-green", "broken")).state, DeploymentState::Failed);
+    assert_eq!(cluster.deploy(web("blue-green", "broken")).state, OperationState::Failed);
     cluster.settle();
     assert_eq!(cluster.running_images(), ["web:1"; 2]);
     assert_eq!(cluster.states(), "succeeded aborted failed");

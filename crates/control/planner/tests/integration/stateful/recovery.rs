@@ -6,14 +6,13 @@ use crate::world::{World, node, replicated};
 use gantry_model::backup::{BackupRef, BackupView};
 use gantry_model::container::BindOptions;
 use gantry_model::id::ServiceId;
+use gantry_model::operation_status::OperationState;
 use gantry_model::plan::{OperationKind, PlanCommand, PlanRequest, PlanState};
 use gantry_model::service::{LABEL_STACK, NetworkAttachmentConfig, ServiceMode, ServiceSpec};
 use gantry_model::task::{TaskState, TaskStatus};
 use gantry_model::task_volume::{Inventory, LocalVolume, inventory_key};
 use gantry_planner::{Change, application, backup, plans, recovery, validate};
-use gantry_resources::application::{
-    Application, ApplicationStatus, DeploymentState, DeploymentStatus, LABEL_DIR, Stage,
-};
+use gantry_resources::application::{Application, ApplicationStatus, DeploymentStatus, LABEL_DIR, Stage};
 use gantry_resources::backup_config::{BackupConfig, NAME, repository_path};
 use gantry_resources::recovery::{DisasterRecovery, RecoveryPhase as Phase, RecoveryStatus, RecoveryUpdate};
 use gantry_resources::volume::Volume;
@@ -329,10 +328,10 @@ fn volumes_that_have_survived_are_kept() {
 #[test]
 fn a_restored_state_does_not_resume_a_rollback_with_data() {
     for (stage, expected) in
-        [(Stage::SwapData, DeploymentState::Cancelled), (Stage::Services, DeploymentState::Running)]
+        [(Stage::SwapData, OperationState::Cancelled), (Stage::Services, OperationState::Running)]
     {
         let mut world = cluster(1);
-        let deployment = DeploymentStatus { state: DeploymentState::Running, stage, ..Default::default() };
+        let deployment = DeploymentStatus { state: OperationState::Running, stage, ..Default::default() };
         let stored = RawResource::new(Application::KIND, "shop", &Application::default())
             .with_id(world.ids.resource());
         world.apply(&[Change::create(

@@ -47,7 +47,7 @@ fn remove(world: &mut World) {
     let key = world.state.resources().get::<VolumeStandby>("data").expect("a standby").raw.key();
     world.apply(&kinds::remove(&world.state, &key, world.now).expect("no users"));
     world.steps(2);
-    world.apply(&kinds::collect_garbage(&world.state, world.now));
+    world.apply(&kinds::GarbageCollector::default().plan(&world.state, world.now));
 }
 
 /// Runs a service on node 1 with the volume `old`. Only node 3 is in another zone.

@@ -13,10 +13,11 @@ use gantry_engine::ContainerView;
 use gantry_executor::LABEL_TASK_ID;
 use gantry_http_server::ApiError;
 use gantry_model::id::TaskId;
+use gantry_model::operation_status::OperationState;
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::{State, application, is_container_replaced};
 use gantry_resources::application::api::LifecycleRequest;
-use gantry_resources::application::{DeploymentState, LABEL_HASH, LABEL_STACK, service_key};
+use gantry_resources::application::{LABEL_HASH, LABEL_STACK, service_key};
 use std::time::Duration;
 
 /// How long a start may take, including the wait for other deployments of the application.
@@ -69,7 +70,7 @@ pub(super) async fn start(daemon: &Shared, principal: &Principal, id: &str) -> R
                 Some(0) => return Ok(false),
                 Some(own) if status.generation() >= own => {
                     let ended = status.deployments.iter().find(|it| it.generation == own);
-                    let Some(failed) = ended.filter(|it| it.state != DeploymentState::Succeeded) else {
+                    let Some(failed) = ended.filter(|it| it.state != OperationState::Succeeded) else {
                         return Ok(true);
                     };
                     let problem = format!("failed to start container {}: {}", view.name, failed.reason());

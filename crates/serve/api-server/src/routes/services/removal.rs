@@ -62,8 +62,11 @@ pub async fn submit(
         services.keys().filter_map(|id| state.service(id)?.spec.task_template.container_spec.as_ref());
     let periods = specs.filter_map(|it| u64::try_from(it.stop_grace_period? / 1_000_000_000).ok());
     let grace_period = periods.fold(DEFAULT_GRACE_PERIOD, u64::max);
-    let mut progress =
-        RemovalProgress { services: services.values().cloned().collect(), ..Default::default() };
+    let mut progress = RemovalProgress {
+        services: services.values().cloned().collect(),
+        state: gantry_model::operation_status::OperationState::Succeeded,
+        ..Default::default()
+    };
 
     let changes = removal::submit(&state, &Submission { replace: true, ..submission.clone() }, now);
     let after = match changes {

@@ -1,14 +1,14 @@
 // Overview page: alerts, nodes and their tasks, and node connectivity.
 
 import { useRef } from "preact/hooks";
-import { act, noMonitoring } from "../api";
+import { act, noMonitoring, read } from "../api";
 import { Curves, ofNode } from "../chart";
 import { useFlights } from "../flights";
 import { Load, useLoads } from "../load";
 import { firing, here, nodes, refreshStatus, services, stateOf, status, tasksByNode, wayTo, type Node, type Task } from "../live";
 import { to } from "../route";
 import type { Alert } from "../schema";
-import { ask, Card, Command, Page, State, Trouble } from "../ui";
+import { ask, Card, Command, Page, State, Trouble, usePolled } from "../ui";
 import { ago, image, many, quoted } from "../words";
 import { ContainerList } from "./containers";
 
@@ -37,6 +37,7 @@ export function Overview() {
         </ul>
       )}
       <Alerts />
+      {nodes.value.size > 0 && <Operations />}
       <Map />
       {nodes.value.size > 1 && <Paths />}
       {here.value && nodes.value.size < 2 && <OneMachine name={here.value.Name} />}
@@ -62,6 +63,26 @@ function Alerts() {
       {report.Alerts.length > 0
         ? <ul class="alerts">{report.Alerts.map((alert) => <Alarm key={`${alert.Rule} ${alert.About} ${alert.Node}`} alert={alert} />)}</ul>
         : report.Status === "ok" && !report.IsWorker && <p class="quiet">{report.IsFiltered ? "Your services and containers are healthy." : "All nodes, services and disks are healthy."}</p>}
+    </Card>
+  );
+}
+
+/** Shows the long operations that have not ended, if there are any. */
+function Operations() {
+  const [all] = usePolled((signal) => read("here", "ListOperations", {}, signal), 2000);
+  if (!all?.length) return null;
+  return (
+    <Card title="In progress">
+      {all.map(({ Type, Name, State: state, Message, Progress, Steps }) => {
+        const step = Steps.find((step) => !step.IsDone);
+        return (
+          <p key={`${Type} ${Name}`}>
+            <State state={state} as={state === "blocked" ? "bad" : "busy"} /> <strong>{Type.replaceAll("-", " ")} {Name !== "default" && Name}</strong>{" "}
+            {Progress && <progress value={Progress.Current} max={Progress.Total} aria-label={`Progress of ${Type} ${Name}`} />}{" "}
+            <span class="quiet">{Message || (step && `${step.Name}: ${step.Message}`)}</span>
+          </p>
+        );
+      })}
     </Card>
   );
 }

@@ -16,10 +16,11 @@ use crate::state::State;
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::is_transient;
 use gantry_model::node::NodeState;
+use gantry_model::operation_status::OperationState;
 use gantry_model::plan::{Operation, OperationKind};
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState, TaskStatus};
-use gantry_resources::application::{Application, DeploymentState, Stage};
+use gantry_resources::application::{Application, Stage};
 use gantry_resources::release::Release;
 use gantry_resources::snapshot::DataSnapshot;
 use jiff::SignedDuration;
@@ -50,7 +51,7 @@ pub(super) fn removal(state: &State, id: &TaskId) -> Option<Change> {
 pub(super) fn abandoned_tasks<'s>(state: &'s State, name: &str) -> Vec<&'s TaskId> {
     let deployments =
         state.resources().get::<Application>(name).into_iter().flat_map(|it| &it.status.deployments);
-    let ended = deployments.filter(|deployment| deployment.state != DeploymentState::Running);
+    let ended = deployments.filter(|deployment| deployment.state != OperationState::Running);
     ended.flat_map(|deployment| &deployment.tasks).filter(|id| state.task(id).is_some()).collect()
 }
 
@@ -189,7 +190,7 @@ impl Step<'_> {
             Progress::Waiting => {}
             Progress::Done => self.finish_snapshot(),
             Progress::Failed(reason) => {
-                self.status.state = DeploymentState::Failed;
+                self.status.state = OperationState::Failed;
                 self.status.error = format!("nothing was deployed, because the snapshot failed: {reason}");
             }
         }
@@ -229,7 +230,7 @@ impl Step<'_> {
             (Progress::Done, _) => self.restart_services(),
             (Progress::Failed(_), Stage::RevertData) if !self.status.has_swapped => self.restart_services(),
             (Progress::Failed(reason), Stage::RevertData) if self.has_timed_out(timers) => {
-                self.status.state = DeploymentState::Failed;
+                self.status.state = OperationState::Failed;
                 self.status.error += &format!(
                     ". The services stay stopped, because some data may have been replaced and could not be put \
                      back: {reason}. Fix the cause and roll back again"
@@ -270,7 +271,7 @@ impl Step<'_> {
         for id in std::mem::take(&mut self.status.stopped) {
             self.state.service(&id).cloned().iter().for_each(|service| self.switch(service, true));
         }
-        self.status.state = DeploymentState::Failed;
+        self.status.state = OperationState::Failed;
         self.status.error += ". The application has its previous data and version";
     }
 }

@@ -9,12 +9,12 @@ use crate::resource::Typed;
 use crate::state::State;
 use crate::usage::{self, User};
 use gantry_model::id::{NodeId, ResourceId};
+use gantry_model::operation_status::OperationState;
 use gantry_model::secret::Secret;
 use gantry_model::task::Task;
 use gantry_resources::application::api::ObjectName;
 use gantry_resources::removal::{
-    KeptObject, NodeCleanup, NodeCleanupResult, Removal, RemovalProgress, RemovalState, RemovalStatus,
-    WaitingFor,
+    KeptObject, NodeCleanup, NodeCleanupResult, Removal, RemovalProgress, RemovalStatus, WaitingFor,
 };
 use gantry_resources::{RawResource, Resource};
 use jiff::{SignedDuration, Timestamp};
@@ -292,9 +292,9 @@ pub fn progress(state: &State, Typed { metadata, spec, status, .. }: Typed<'_, R
         kept: status.kept.clone(),
         waiting,
         state: match status.finished_at {
-            Some(_) => RemovalState::Finished,
-            None if is_blocked => RemovalState::Blocked,
-            None => RemovalState::Running,
+            Some(_) => OperationState::Succeeded,
+            None if is_blocked => OperationState::Blocked,
+            None => OperationState::Running,
         },
         grace_period: 0,
     }

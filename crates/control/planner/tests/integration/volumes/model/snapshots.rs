@@ -4,11 +4,12 @@ use super::machine::{Directory, Machine};
 use super::operations::APPLICATION;
 use super::{BIND_MOUNT, DATABASE, Model};
 use gantry_model::id::NodeId;
+use gantry_model::operation_status::OperationState;
 use gantry_model::plan::{Operation, OperationKind};
 use gantry_model::task_volume::{aside_name, snapshot_name};
 use gantry_planner::application::{self, snapshot};
 use gantry_planner::volume::pin::Origin;
-use gantry_resources::application::{DeploymentState, Stage};
+use gantry_resources::application::Stage;
 use gantry_resources::snapshot::DataSnapshot;
 use std::collections::BTreeMap;
 
@@ -72,7 +73,7 @@ impl Model {
         };
         let swapped = self.swapped.get(&own.id).map_or(0, |names| names.len());
         let is_undone =
-            last.state == DeploymentState::Failed && last.error.ends_with("previous data and version");
+            last.state == OperationState::Failed && last.error.ends_with("previous data and version");
         if last.stage == Stage::Services && swapped != 2 || is_undone && swapped != 0 {
             self.fail(&format!("{swapped} of 2 parts are swapped after {last:?}"));
         }

@@ -1,0 +1,124 @@
+//! `gantry operation …`, and how other commands follow the operations that they start.
+
+use crate::client::Watch;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::table::{self, List, ListOptions};
+use crate::units;
+use clap::Subcommand;
+use gantry_deploy::report::Report;
+use gantry_endpoints::resources::{InspectOperation, ListOperations};
+use gantry_model::operation_status::{
+    OperationProgress, OperationState, OperationStatus, OperationType, ProgressUnit,
+};
+use gantry_resources::node_rollout::NAME;
+use std::time::Duration;
+
+/// How long the managers may be unavailable. The one that the client talks to may be rebooting.
+const MAX_OUTAGE: Duration = Duration::from_secs(600);
+
+/// Subcommands of `gantry operation`.
+#[derive(Debug, Subcommand)]
+pub enum Operation {
+    /// List the operations that are running or blocked
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+        #[arg(long)]
+        format: Option<String>,
+    },
+    /// Show the progress of an operation until it ends. Exits with 0 only if it succeeds
+    Wait {
+        /// Operation type (e.g. deployment)
+        r#type: OperationType,
+        /// Operation name, as shown by `gantry operation ls`
+        #[arg(default_value = NAME)]
+        name: String,
+    },
+}
+
+impl Operation {
+    /// Runs the command.
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Self::Ls { format } => rows(context.client.call(ListOperations {}).await?)
+                .print(&ListOptions { format: format.as_deref(), quiet: false }),
+            Self::Wait { r#type, name } => {
+                // Unlike a watch, this fails at once if the daemon does not run.
+                context
+                    .client
+                    .call(InspectOperation { operation_type: r#type.to_string(), name: name.clone() })
+                    .await?;
+                let OperationStatus { state, message, .. } = wait(r#type, &name, context).await?;
+                let result =
+                    format!("{type} {name}: {state}{}{message}", if message.is_empty() { "" } else { ": " });
+                if state != OperationState::Succeeded {
+                    return Err(Error::Stream(result));
+                }
+                table::line(&result);
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Shows the progress of an operation until it has ended, and returns its last status.
+pub async fn wait(r#type: OperationType, name: &str, context: &Context) -> Result<OperationStatus> {
+    follow(r#type, name, OperationState::has_ended, context).await
+}
+
+/// Like [`wait`], but also returns if the operation is blocked.
+pub async fn wait_while_running(
+    r#type: OperationType,
+    name: &str,
+    context: &Context,
+) -> Result<OperationStatus> {
+    follow(r#type, name, |state| state != OperationState::Running, context).await
+}
+
+async fn follow(
+    r#type: OperationType,
+    name: &str,
+    is_last: fn(OperationState) -> bool,
+    context: &Context,
+) -> Result<OperationStatus> {
+    let request = InspectOperation { operation_type: r#type.to_string(), name: name.to_owned() };
+    let (mut watch, mut report) =
+        (Watch::new(&context.client, request.into(), MAX_OUTAGE), Report::new(context));
+    let last = watch.find(|status: OperationStatus| {
+        report.show(&status);
+        is_last(status.state).then_some(status)
+    });
+    last.await.map_err(|error| match error.is_not_found() {
+        true => Error::Stream(format!("{type} {name} was canceled, or its object was removed")),
+        false => error,
+    })
+}
+
+fn rows(operations: Vec<OperationStatus>) -> List {
+    let columns = [
+        ("TYPE", "Type"),
+        ("NAME", "Name"),
+        ("STATE", "State"),
+        ("PROGRESS", "Progress"),
+        ("MESSAGE", "Message"),
+    ];
+    let mut rows = List::new(&columns, "Name");
+    let amount = |OperationProgress { current, total, unit }| match unit {
+        ProgressUnit::Bytes => {
+            format!("{}/{}", units::size(current.cast_signed()), units::size(total.cast_signed()))
+        }
+        unit => format!("{current}/{total} {unit}"),
+    };
+    for OperationStatus { r#type, name, state, message, progress, steps } in operations {
+        let step = steps.into_iter().find(|it| !it.is_done).filter(|_| message.is_empty());
+        rows.push([
+            ("Type", r#type.to_string()),
+            ("Name", name),
+            ("State", state.to_string()),
+            ("Progress", progress.map(amount).unwrap_or_default()),
+            ("Message", step.map_or(message, |it| format!("{}: {}", it.name, it.message))),
+        ]);
+    }
+    rows
+}
