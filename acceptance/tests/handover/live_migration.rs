@@ -15,6 +15,7 @@ use std::os::unix::fs::PermissionsExt;
 pub const CASES: &[Case<Nodes>] = &[
     case("a task moves there and back with its memory, files, address and connections", there_and_back),
     full("a move that fails, takes too long or loses its manager leaves the task where it is", failures),
+    full("a task moves although a connection waits to be accepted and another is half closed", busy_sockets),
     full("what can't move is refused with the reason", refusals),
 ];
 
@@ -40,11 +41,15 @@ struct Caller(TcpStream);
 
 impl Caller {
     fn on(nodes: &Nodes, neighbours: &Service<'_>, number: usize) -> Self {
+        Self::to(nodes, neighbours, number, 80)
+    }
+
+    fn to(nodes: &Nodes, neighbours: &Service<'_>, number: usize, port: u16) -> Self {
         let id = neighbours.containers_on(number).remove(0);
         let pid = nodes.docker(number).inspect(&id)["State"]["Pid"].as_i64().expect("a process id");
         let vip = nodes.in_container_of(pid, &["sample-server", "dns", "web"]);
         let netns = NetNs::of_process(u32::try_from(pid).expect("a process id")).expect("its network");
-        let connect = || netns.run(|| TcpStream::connect((vip.trim(), 80))).expect("its network");
+        let connect = || netns.run(|| TcpStream::connect((vip.trim(), port))).expect("its network");
         let stream =
             wait::until("the service answers", WAIT_TIMEOUT, || connect().map_err(|e| e.to_string()));
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a time limit");
@@ -120,6 +125,35 @@ fn there_and_back(nodes: &Nodes) {
     assert_nothing_is_left(nodes);
 }
 
+/// Returns a command for [`set_criu`] that makes the real CRIU fail late, when it has worked on the network.
+fn fails_at(nodes: &Nodes, command: &str, action: &str) -> String {
+    let script = nodes.path(action);
+    std::fs::write(&script, format!("#!/bin/sh\n[ $CRTOOLS_SCRIPT_ACTION != {action} ]\n"))
+        .expect("a script");
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("its mode");
+    format!("[ $1 = {command} ] && set -- \"$@\" --action-script {}", script.display())
+}
+
+fn busy_sockets(nodes: &Nodes) {
+    set_criu(nodes, "");
+    let _net = nodes.overlay("net", "");
+    let neighbours = nodes.service("neighbour").network("net").global().create();
+    // The sink accepts no further connection until the first has sent something, and sleep never reads.
+    let script = format!(
+        "/sample-server sink 81 & busybox nc -l -p 82 -e busybox sleep 999 & echo $! > /tmp/pid; {PROGRAM}"
+    );
+    let web = nodes.service("web").network("net").runs_script(&script).create();
+    let to = 3 - web.container().0;
+    let [mut accepted, _waiting, mut half_closed] =
+        [81, 81, 82].map(|port| Caller::to(nodes, &neighbours, 1, port));
+    half_closed.0.shutdown(std::net::Shutdown::Write).expect("an open connection");
+    nodes.cli(1).ok(&format!("live-migrate web {}", nodes.hostname(to)));
+    accepted.0.write_all(b"x").expect("an open connection");
+    assert_eq!(accepted.0.read(&mut [0]).expect("the sink closes the connection"), 0);
+    nodes.docker(to).ok_args(&["exec", &web.containers_on(to).remove(0), "sh", "-c", "kill $(cat /tmp/pid)"]);
+    assert_eq!(half_closed.0.read(&mut [0]).expect("the server closes its side"), 0);
+}
+
 fn failures(nodes: &Nodes) {
     let _net = nodes.overlay("net", "");
     let neighbours = nodes.service("neighbour").network("net").global().create();
@@ -132,6 +166,8 @@ fn failures(nodes: &Nodes) {
         ("[ $1 = check ] && echo too old >&2 && exit 1", "", "does not work on this node"),
         ("[ $1 = dump ] && exit 1", "", "criu dump"),
         ("[ $1 = restore ] && exit 1", "", "criu restore"),
+        (&*fails_at(nodes, "dump", "post-dump"), "", "criu dump"),
+        (&*fails_at(nodes, "restore", "post-restore"), "", "criu restore"),
         ("[ $1 = restore ] && sleep 3", "--timeout 2s", "timed out after 2s"),
     ] {
         set_criu(nodes, trouble);

@@ -71,7 +71,8 @@ usage: gantry-runtime [--root DIR] [--log FILE] [--log-format text|json] [--debu
           [--blkio-weight N] [--l3-cache-schema TEXT] [--mem-bw-schema TEXT] ID
   events  [--stats] [--interval DURATION] ID
   checkpoint [--image-path DIR] [--work-path DIR] [--parent-path DIR] [--leave-running] [--pre-dump]
-          [--tcp-established] [--ext-unix-sk] [--shell-job] [--file-locks] [--lazy-pages] [--status-fd FD]
+          [--tcp-established] [--tcp-close] [--skip-in-flight] [--network-lock iptables|nftables|skip]
+          [--ext-unix-sk] [--shell-job] [--file-locks] [--lazy-pages] [--status-fd FD]
           [--page-server ADDRESS:PORT] [--manage-cgroups-mode MODE] [--empty-ns KIND] [--auto-dedup] ID
   restore [--bundle DIR] [--detach] [--pid-file FILE] [--lsm-profile TYPE:NAME]
           [--lsm-mount-context CONTEXT] and the applicable checkpoint options ID

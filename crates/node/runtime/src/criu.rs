@@ -36,6 +36,9 @@ use crate::{
     plan,
 };
 
+/// The values of CRIU's `--network-lock`, in the order of `criu_network_lock_method`, which starts at 1.
+pub const NETWORK_LOCKS: [&str; 3] = ["iptables", "nftables", "skip"];
+
 /// Options shared by checkpoint and restore, matching runc's options of the same names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
@@ -51,7 +54,7 @@ pub struct Settings {
     pub manage_cgroups: Option<String>,
     /// Namespaces that are created but whose contents are not restored.
     pub empty_namespaces: Vec<String>,
-    /// Extra CRIU arguments specific to either checkpoint or restore.
+    /// Further CRIU arguments.
     pub more: Vec<OsString>,
 }
 

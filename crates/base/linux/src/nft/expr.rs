@@ -263,6 +263,12 @@ impl Rule {
         self.with(Expr::Compare { register: R0, equal, value })
     }
 
+    /// Matches packets that do not have this mark.
+    #[must_use]
+    pub fn not_mark(self, mark: u32) -> Self {
+        self.with(Expr::Meta { key: MetaKey::Mark, to: R0 }).compare(false, mark.to_ne_bytes().to_vec())
+    }
+
     /// Matches packets whose input interface is `link`.
     #[must_use]
     pub fn input(self, link: &str) -> Self {

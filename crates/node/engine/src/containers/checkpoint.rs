@@ -49,6 +49,7 @@ impl Containers {
             if container.status() != ContainerStatus::Running {
                 return Err(Error::NotRunning(container.id.to_string()));
             }
+            this.check_processes("checkpoint", &container)?;
             match DirBuilder::new().mode(0o700).create(&dir) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                     return refuse("another checkpoint is in progress");

@@ -10,6 +10,7 @@ use crate::config::RuntimeKind;
 use crate::container::Container;
 use crate::container::state::Step;
 use crate::context::blocking;
+use crate::devices;
 use crate::error::{Conflict, Error, Result, io, whole};
 use crate::record::Record;
 use gantry_images::pack::pack;
@@ -43,6 +44,11 @@ const CRIU_IMAGES_DIR: &str = "move";
 const LAYER_ARCHIVE: &str = "layer.tar";
 /// The nftables table that drops all traffic in a held container's network namespace.
 const HOLD_TABLE: &str = "gantry-held";
+/// Makes CRIU leave the packet filter alone. Its own rules would outlast a dump or a restore that is
+/// interrupted, and keep the container unreachable. Needs CRIU 3.19.
+const NO_NETWORK_LOCK: [&str; 2] = ["--network-lock", "skip"];
+/// The mark of the packets with which CRIU restores half-closed connections (`SOCCR_MARK`).
+const CRIU_MARK: u32 = 0xC114;
 const CRIU_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const RESUME_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Port of the Discard Protocol (RFC 863).
@@ -61,24 +67,24 @@ impl Containers {
         if self.is_held(&container.id) {
             return Err(refused("move", &container, "it is already being migrated"));
         }
-        let status = format!("/proc/{}/status", self.get(reference)?.state.pid);
-        let is_traced = |line: &str| line.strip_prefix("TracerPid:").is_some_and(|pid| pid.trim() != "0");
-        if std::fs::read_to_string(status).is_ok_and(|status| status.lines().any(is_traced)) {
-            return Err(refused(
-                "move",
-                &container,
-                "the container is being traced by fault injection or a debugger",
-            ));
-        }
+        self.check_processes("move", &container)?;
         let (criu, upper) = (self.context.config.criu.clone(), container.record().rootfs.upper.clone());
         blocking("checking criu", move || {
             check_disk_space(&upper)?;
             let mut command = Command::new(&criu);
-            command.arg("check").stdin(Stdio::null());
+            command.arg("check").args(NO_NETWORK_LOCK).stdin(Stdio::null());
             Ok(run(command, CRIU_CHECK_TIMEOUT)
                 .map_err(|error| Conflict::CriuUnusable { criu, said: error.to_string() })?)
         })
         .await
+    }
+
+    /// Fails unless CRIU can take control of each of the container's processes.
+    pub(super) fn check_processes(&self, operation: &'static str, container: &Container) -> Result<()> {
+        let processes = devices::cgroup(&self.cgroup_of(container))?.processes();
+        let status = |pid| std::fs::read_to_string(format!("/proc/{pid}/status")).ok();
+        let reason = processes.into_iter().filter_map(status).find_map(|status| obstacle(&status));
+        reason.map_or(Ok(()), |reason| Err(refused(operation, container, reason)))
     }
 
     fn check_migratable(&self, container: &Container) -> Result<()> {
@@ -134,6 +140,7 @@ impl Containers {
                     "the container is paused, has exited, or is already being migrated",
                 ));
             }
+            this.check_processes("move", &container)?;
             let departed = this.depart_locked(&container, &name, limit).await;
             if departed.is_err() {
                 // If resuming also fails, it is retried at the deadline.
@@ -192,7 +199,12 @@ impl Containers {
         command.arg("--root").arg(self.context.runtime_root(&record.spec.runtime));
         command.arg("--criu").arg(&self.context.config.criu);
         command.args(["checkpoint", "--image-path"]).arg(images).stdin(stdin);
-        command.args(["--leave-running", "--tcp-established", "--file-locks", record.id.as_str()]);
+        // A connection that waits to be accepted would fail the dump of any busy server.
+        command.args(["--leave-running", "--tcp-established", "--skip-in-flight", "--file-locks"]);
+        if self.is_held(&record.id) {
+            command.args(NO_NETWORK_LOCK);
+        }
+        command.arg(record.id.as_str());
         // The message refers to a log file that is deleted along with the images.
         let without_log =
             |reason: String| reason.rsplit_once(" (see ").map_or(&*reason, |(reason, _)| reason).to_owned();
@@ -229,7 +241,10 @@ impl Containers {
                 Ok(()) => this.start_locked(&container).await,
                 failed => failed,
             };
-            started.and(this.context.discard(&images))
+            started.and(this.context.discard(&images))?;
+            // The restored processes run now, and may talk to each other.
+            let record = container.record().clone();
+            blocking("holding a container", move || inside(&record, || cut_off(Loopback::Open))).await
         })
         .await
     }
@@ -351,7 +366,7 @@ impl Containers {
     fn hold(&self, record: &Record, note: &str) -> Result<()> {
         let held = self.held_file(&record.id);
         std::fs::write(&held, note).map_err(io("write", &held))?;
-        inside(record, cut_off)
+        inside(record, || cut_off(Loopback::Closed))
     }
 
     fn images_of(&self, record: &Record) -> PathBuf {
@@ -366,6 +381,17 @@ impl Containers {
         DirBuilder::new().mode(0o700).create(&images).map_err(io("create directory", &images))?;
         Ok(images)
     }
+}
+
+/// Returns why a process cannot be saved, from the text of its `/proc/PID/status`.
+fn obstacle(status: &str) -> Option<&'static str> {
+    let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+    if field("TracerPid:").is_some_and(|pid| pid != "0") {
+        return Some("the container is being traced by fault injection or a debugger");
+    }
+    field("State:")?
+        .starts_with('T')
+        .then_some("one of its processes is suspended. Continue or end that process")
 }
 
 /// An error from running an external command.
@@ -444,14 +470,26 @@ fn inside(record: &Record, operation: impl FnOnce() -> FilterResult + Send) -> R
     done.map_err(|error| failed(error.into()))?.map_err(|error| failed(error.into()))
 }
 
-/// Drops all non-loopback packets before connection tracking sees them. Peers retransmit them later.
-fn cut_off() -> FilterResult {
+/// Whether a held container can reach itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loopback {
+    /// While CRIU works, one end of a connection may not exist yet, and would reset the other.
+    Closed,
+    Open,
+}
+
+/// Drops packets before connection tracking sees them. Peers retransmit them later.
+fn cut_off(loopback: Loopback) -> FilterResult {
+    let (input, output) = match loopback {
+        Loopback::Closed => (Rule::new().not_mark(CRIU_MARK), Rule::new().not_mark(CRIU_MARK)),
+        Loopback::Open => (Rule::new().not_input("lo"), Rule::new().not_output("lo")),
+    };
     let mut table = Transaction::new(Family::Inet, HOLD_TABLE);
     table.fresh_table();
     table.base_chain("in", ChainKind::Filter, Hook::Prerouting, -300);
-    table.rule("in", &Rule::new().not_input("lo").drop());
+    table.rule("in", &input.drop());
     table.base_chain("out", ChainKind::Filter, Hook::Output, -300);
-    table.rule("out", &Rule::new().not_output("lo").drop());
+    table.rule("out", &output.drop());
     table.commit(&mut Socket::netfilter()?)
 }
 
@@ -466,4 +504,15 @@ fn reconnect(record: &Record) -> FilterResult {
         let _lost = UdpSocket::bind((any, 0)).and_then(|socket| socket.send_to(&[], (gateway, DISCARD_PORT)));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_process_that_runs_on_its_own_is_saved() {
+        let refuses = |state, tracer| obstacle(&format!("State:\t{state}\nTracerPid:\t{tracer}\n")).is_some();
+        assert_eq!([refuses("S", 0), refuses("S", 7), refuses("T", 0)], [false, true, true]);
+    }
 }

@@ -19,6 +19,19 @@ pub fn shared(settings: &mut Settings, name: &str, parser: &mut lexopt::Parser) 
         "image-path" => settings.images = crate::state::absolute(&path(parser)?)?,
         "work-path" => settings.work = Some(crate::state::absolute(&path(parser)?)?),
         "tcp-established" => settings.flags.push("--tcp-established"),
+        "tcp-close" => settings.flags.push("--tcp-close"),
+        // The first name is CRIU's, and the second is runc's.
+        "skip-in-flight" | "tcp-skip-in-flight" => settings.flags.push("--skip-in-flight"),
+        "network-lock" => {
+            let method = text(parser)?;
+            if !criu::NETWORK_LOCKS.contains(&method.as_str()) {
+                let known = criu::NETWORK_LOCKS.join(", ");
+                return Err(Error::Usage(format!(
+                    "invalid --network-lock value {method:?}: expected one of {known}"
+                )));
+            }
+            settings.more.extend(["--network-lock".into(), method.into()]);
+        }
         "ext-unix-sk" => settings.flags.push("--ext-unix-sk"),
         "shell-job" => settings.flags.push("--shell-job"),
         "file-locks" => settings.flags.push("--file-locks"),

@@ -25,9 +25,12 @@ const SWITCHES: &[&str] = &[
     "pre-dump",
     "quiet",
     "shell-job",
+    "skip-in-flight",
     "stats",
     "systemd-cgroup",
+    "tcp-close",
     "tcp-established",
+    "tcp-skip-in-flight",
     "tty",
 ];
 
@@ -67,6 +70,7 @@ const VALUES: &[&str] = &[
     "memory",
     "memory-reservation",
     "memory-swap",
+    "network-lock",
     "page-server",
     "parent-path",
     "pid-file",

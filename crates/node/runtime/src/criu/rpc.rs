@@ -186,6 +186,10 @@ impl Request {
             "--work-dir" => self.dir(17, value)?,
             "--tree" => self.options.number(2, number()),
             "--status-fd" => self.options.number(49, number()),
+            "--network-lock" => {
+                let method = (1..).zip(super::NETWORK_LOCKS).find(|(_, known)| value == *known);
+                self.options.number(64, method.map_or(1, |(number, _)| number));
+            }
             // CLONE_NEWNET, the only namespace that CRIU can leave empty.
             "--empty-ns" if bytes == b"net" => self.options.number(38, 0x4000_0000),
             "--cgroup-root" => {
@@ -235,7 +239,9 @@ const FLAGS: &[(&str, u64)] = &[
     ("--file-locks", 8),
     ("--track-mem", 15),
     ("--auto-dedup", 16),
+    ("--skip-in-flight", 46),
     ("--lazy-pages", 48),
+    ("--tcp-close", 52),
 ];
 
 /// String options and their field numbers in `criu_opts`.

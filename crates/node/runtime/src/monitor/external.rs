@@ -92,7 +92,9 @@ impl External {
             |command| {
                 command.arg("--bundle").arg(bundle);
                 if let Some(restore) = &self.restore {
-                    command.args(["--detach", "--tcp-established", "--file-locks", "--image-path"]);
+                    // The engine blocks the container's traffic itself.
+                    command.args(["--detach", "--tcp-established", "--file-locks", "--network-lock", "skip"]);
+                    command.arg("--image-path");
                     command.arg(&restore.images);
                 }
             },

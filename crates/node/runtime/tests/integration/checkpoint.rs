@@ -49,6 +49,9 @@ fn a_container_is_frozen_deleted_and_brought_back() {
         "--image-path",
         images,
         "--tcp-established",
+        "--tcp-close",
+        "--tcp-skip-in-flight",
+        "--network-lock=skip",
         "--empty-ns",
         "network",
         &sandbox.id,
@@ -57,6 +60,11 @@ fn a_container_is_frozen_deleted_and_brought_back() {
     assert!(leftovers(&sandbox).is_empty());
     let asked = || fs::read_to_string(sandbox.path("asked")).unwrap();
     assert!(asked().contains("--tcp-established") && asked().contains("--empty-ns net"), "{}", asked());
+    assert!(
+        asked().contains("--tcp-close --skip-in-flight") && asked().contains("--network-lock skip"),
+        "{}",
+        asked()
+    );
     let freezer = if fs::exists("/sys/fs/cgroup/freezer").unwrap() { "/freezer" } else { "" };
     assert!(
         asked().contains(&format!("--freeze-cgroup /sys/fs/cgroup{freezer}/gantry-test/{}", sandbox.id)),
