@@ -14,6 +14,7 @@ pub const CASES: &[Case<Nodes>] = &[
         one_of_three_managers_lost_others_write_within_5_s,
     ),
     full("two_lost_reads_go_on_and_writes_fail_at_once", two_lost_reads_go_on_and_writes_fail_at_once),
+    full("overloaded managers keep their leader and lose no node", overload).serial(),
     case("a_node_that_dies_is_replaced_by_the_others", a_node_that_dies_is_replaced_by_the_others),
 ];
 
@@ -23,6 +24,33 @@ pub fn leader(nodes: &Nodes, ask: usize) -> usize {
     (1..=3)
         .find(|n| table.contains(&format!("{} Leader", nodes.hostname(*n))))
         .unwrap_or_else(|| panic!("no leader: {table}"))
+}
+
+fn overload(nodes: &Nodes) {
+    const BUSY_THREADS: usize = 80;
+    const CLIENTS_PER_MANAGER: usize = 10;
+    let _base = nodes.service("base").replicas(30).create();
+    let observe = || {
+        let logs = Vec::from_iter((1..=3).map(|number| nodes.daemon_log(number)));
+        let count = |text| logs.iter().map(|log| log.matches(text).count()).sum::<usize>();
+        let tasks = nodes.docker(1).ok("service ps -q base");
+        (leader(nodes, 1), count("is now the swarm leader"), count("a node is down"), tasks)
+    };
+    let (before, end) = (observe(), Instant::now() + Duration::from_secs(45));
+    assert!(before.1 > 0, "the log reports elections");
+    std::thread::scope(|scope| {
+        for _ in 0..BUSY_THREADS {
+            scope.spawn(|| while Instant::now() < end {});
+        }
+        for docker in nodes.all().iter().flat_map(|it| [it; CLIENTS_PER_MANAGER]) {
+            scope.spawn(move || {
+                while Instant::now() < end {
+                    docker.get("tasks").expect("a slow answer");
+                }
+            });
+        }
+    });
+    assert_eq!(observe(), before);
 }
 
 fn one_of_three_managers_lost_others_write_within_5_s(nodes: &Nodes) {

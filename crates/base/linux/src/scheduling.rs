@@ -50,6 +50,15 @@ pub fn set_scheduler(mut attributes: SchedulerAttributes) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Sets the nice value of the calling thread. The threads and processes that it starts inherit it.
+///
+/// # Errors
+///
+/// Fails if the value is below the current one, and the process lacks `CAP_SYS_NICE`.
+pub fn set_nice(nice: i32) -> io::Result<()> {
+    set_scheduler(SchedulerAttributes { nice, ..SchedulerAttributes::default() })
+}
+
 /// A bit set of CPU numbers or memory node numbers. Its text form is a list such as `0-3,7`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BitList {

@@ -50,6 +50,18 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     Blocking(spawn_erased(Box::new(move || Box::new(work()))), PhantomData)
 }
 
+/// Runs `work`, which may take long and may borrow, after the other tasks have moved to another thread. On a
+/// runtime with a single thread, it just runs `work`.
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    use tokio::runtime::{Handle, RuntimeFlavor};
+    if !Handle::try_current().is_ok_and(|it| it.runtime_flavor() == RuntimeFlavor::MultiThread) {
+        return work();
+    }
+    let (mut work, mut output) = (Some(work), None);
+    tokio::task::block_in_place(&mut (|| output = work.take().map(|it| it())) as &mut dyn FnMut());
+    output.expect("the closure has run once")
+}
+
 fn spawn_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<Erased> {
     tokio::task::spawn_blocking(work)
 }

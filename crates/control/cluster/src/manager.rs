@@ -2,8 +2,8 @@
 //!
 //! It runs these background tasks:
 //!
-//! - The server handles the [`identity`], [`raft`], [`control`], [`dispatcher`], [`images`] and [`tunnels`]
-//!   services.
+//! - The server handles the [`identity`], [`control`], [`dispatcher`], [`images`] and [`tunnels`] services. A
+//!   second one, on the store's threads, handles [`raft`].
 //! - [`events`] turns store changes into create, update and remove events.
 //! - The report writer turns agent reports into proposals.
 //! - [`crate::leader`], spawned by [`crate::node`], makes proposals in response to store changes, leadership
@@ -39,6 +39,7 @@ use crate::rpc::socket::Listener;
 use crate::rpc::status::{error_of, is_transport, never_connected};
 use crate::store::Store;
 use crate::store::store_dir::StoreDir;
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
@@ -181,20 +182,31 @@ impl Manager {
             proto::dispatcher_server::DispatcherServer::new(dispatcher::DispatcherService::new(self.clone()))
                 .max_decoding_message_size(MAX_MESSAGE_BYTES)
                 .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let served = tonic::transport::Server::builder()
-            .http2_keepalive_interval(Some(Duration::from_secs(5)))
-            .http2_keepalive_timeout(Some(Duration::from_secs(5)))
-            .add_service(identity)
+        let server = || {
+            tonic::transport::Server::builder()
+                .http2_keepalive_interval(Some(Duration::from_secs(5)))
+                .http2_keepalive_timeout(Some(Duration::from_secs(5)))
+        };
+        let adopted =
+            incoming.raft.map(listen::Connection::adopted).filter(|it| std::future::ready(it.is_ok()));
+        let raft = server()
             .add_service(raft)
+            .serve_with_incoming_shutdown(adopted, self.stopped().cancelled_owned());
+        let raft = self.store.spawn(raft);
+        let served = server()
+            .add_service(identity)
             .add_service(control)
             .add_service(dispatcher)
             .add_service(proto::images_server::ImagesServer::new(images::ImagesService(self.clone())))
             .add_service(proto::tunnels_server::TunnelsServer::new(tunnels::TunnelsService::new(
                 self.clone(),
             )))
-            .serve_with_incoming_shutdown(incoming, self.stop.clone().cancelled_owned())
+            .serve_with_incoming_shutdown(
+                incoming.other.map(Ok::<_, std::io::Error>),
+                self.stopped().cancelled_owned(),
+            )
             .await;
-        if let Err(error) = served {
+        if let Err(error) = served.and(raft.await.unwrap_or(Ok(()))) {
             tracing::error!(error = %crate::error::chain(&error), "the manager's gRPC server failed");
         }
     }

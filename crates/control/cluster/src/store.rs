@@ -36,7 +36,7 @@ pub struct Store {
     /// Blocks proposals while the state is moved to another store. Proposals take the read lock, and the move
     /// takes the write lock.
     gate: Arc<RwLock<()>>,
-    _threads: Arc<Threads>,
+    threads: Arc<Threads>,
 }
 
 impl std::ops::Deref for Store {
@@ -70,8 +70,16 @@ impl Store {
             description: Arc::new(description),
             clocks: Arc::default(),
             gate: Arc::default(),
-            _threads: Arc::new(threads),
+            threads: Arc::new(threads),
         })
+    }
+
+    /// Runs a task on the store's own threads.
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> tokio::task::JoinHandle<T> {
+        self.threads.spawn(task)
     }
 
     /// Returns this node's ID.

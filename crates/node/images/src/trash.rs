@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use gantry_linux::scheduling::{SchedulerAttributes, set_scheduler};
+use gantry_linux::scheduling::set_nice;
 
 use crate::content::{ContentError, io_error, random_name};
 
@@ -83,7 +83,7 @@ const NICE: i32 = 10;
 
 fn empty(orders: &Receiver<TrashRequest>) {
     // Best effort: on failure the thread keeps its normal priority.
-    let _ = set_scheduler(SchedulerAttributes { nice: NICE, ..SchedulerAttributes::default() });
+    let _ = set_nice(NICE);
     for order in orders {
         match order {
             TrashRequest::Notify(waiting) => drop(waiting.send(())),

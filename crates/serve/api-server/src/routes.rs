@@ -72,7 +72,8 @@ use serde_json::Value;
 use std::sync::{Arc, LazyLock};
 use tokio_util::sync::CancellationToken;
 
-/// Builds the daemon's API router, including the authentication and authorization middleware. Watches end with `stop`.
+/// Builds the daemon's API router, including the authentication and authorization middleware. Watches end
+/// with `stop`.
 pub fn router(daemon: Arc<Daemon>, stop: CancellationToken) -> Router {
     let routes = table()
         .router
@@ -97,30 +98,12 @@ pub fn router(daemon: Arc<Daemon>, stop: CancellationToken) -> Router {
 
 fn table() -> Routes {
     Routes::default()
-        .merge(system::routes())
-        .merge(containers::routes())
-        .merge(exec::routes())
-        .merge(host_actions::routes())
-        .merge(images::routes())
-        .merge(build::routes())
         .merge(applications::routes())
-        .merge(networks::routes())
-        .merge(volumes::routes())
-        .merge(plugins::routes())
         .merge(swarm::routes())
-        .merge(store::routes())
-        .merge(migration::routes())
         .merge(nodes::routes())
-        .merge(dashboard::routes())
-        .merge(registry::routes())
-        .merge(history::routes())
-        .merge(connections::routes())
         .merge(alerts::routes())
-        .merge(diagnostics::routes())
-        .merge(gc::routes())
         .merge(services::routes())
         .merge(tasks::routes())
-        .merge(live_migration::routes())
         .merge(jobs::routes())
         .merge(plans::routes())
         .merge(ingress_config::routes())
@@ -132,11 +115,30 @@ fn table() -> Routes {
         .merge(maintenance::routes())
         .merge(schedulers::routes())
         .merge(faults::routes())
-        .merge(hosts::routes())
         .merge(auth::routes())
         .merge(secrets::routes())
         .merge(configs::routes())
         .route("/metrics", get(metrics))
+        .blocking()
+        .merge(system::routes())
+        .merge(containers::routes())
+        .merge(exec::routes())
+        .merge(host_actions::routes())
+        .merge(images::routes())
+        .merge(build::routes())
+        .merge(networks::routes())
+        .merge(volumes::routes())
+        .merge(plugins::routes())
+        .merge(store::routes())
+        .merge(migration::routes())
+        .merge(dashboard::routes())
+        .merge(registry::routes())
+        .merge(history::routes())
+        .merge(connections::routes())
+        .merge(diagnostics::routes())
+        .merge(gc::routes())
+        .merge(live_migration::routes())
+        .merge(hosts::routes())
         .raw_endpoint::<GetOpenApi, _>(serve_openapi)
         .merge(unsupported::routes())
 }

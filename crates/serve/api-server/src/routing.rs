@@ -10,13 +10,19 @@ pub use endpoint::{Input, Params};
 use crate::daemon::Daemon;
 use axum::extract::Request;
 use axum::handler::Handler;
+use axum::middleware::Next;
 use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter};
 use endpoint::EndpointHandler;
 use futures_util::future::BoxFuture;
 use gantry_endpoints::{Endpoint, Operation};
 use http::Method;
-use std::sync::Arc;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, LazyLock};
+use std::task::ready;
+use tokio::sync::Semaphore;
+use tokio_util::sync::PollSemaphore;
 
 type State = Arc<Daemon>;
 
@@ -58,12 +64,32 @@ impl Routes {
         Self { router: self.router.route(operation.path, methods), ..self }
     }
 
+    /// Runs the handlers that were added so far off the async threads. This is for handlers that read the
+    /// cluster state, which takes long in a large cluster, and must not delay the nodes' heartbeats.
+    pub fn blocking(self) -> Self {
+        Self { router: self.router.route_layer(axum::middleware::from_fn(run_blocking)), ..self }
+    }
+
     /// Adds all routes from `other`.
     pub fn merge(mut self, other: Self) -> Self {
         self.docker_paths.extend(other.docker_paths);
         self.operations.extend(other.operations);
         Self { router: self.router.merge(other.router), ..self }
     }
+}
+
+/// Polls a handler as blocking work. Only as many handlers compute at once as there are CPUs, so that a flood
+/// of requests queues up instead of starving the async threads. A handler that waits holds no permit.
+async fn run_blocking(request: Request, next: Next) -> Response {
+    static CPUS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
+        Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)))
+    });
+    let (mut cpus, mut response) = (PollSemaphore::new(Arc::clone(&CPUS)), pin!(next.run(request)));
+    poll_fn(|context| {
+        let _permit = ready!(cpus.poll_acquire(context));
+        gantry_task::block_in_place(|| response.as_mut().poll(context))
+    })
+    .await
 }
 
 /// The handlers of one path, by HTTP method.

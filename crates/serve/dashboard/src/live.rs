@@ -102,7 +102,8 @@ impl SentState {
             if std::mem::replace(&mut self.is_begun, true) {
                 tokio::time::sleep(MIN_SEND_INTERVAL).await;
             }
-            let change = self.change(dashboard, &principal.by_now(&dashboard.authorizer).ok()?);
+            let principal = principal.by_now(&dashboard.authorizer).ok()?;
+            let change = gantry_task::block_in_place(|| self.change(dashboard, &principal));
             if !change.is_empty() || look == KEEPALIVE_TICKS {
                 return serde_json::to_string(&change).ok();
             }

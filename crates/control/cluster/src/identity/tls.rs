@@ -19,6 +19,8 @@ use std::time::UNIX_EPOCH;
 
 /// ALPN protocol for node-to-node streams, which share a port with gRPC.
 pub const STREAM_PROTOCOL: &[u8] = b"gantry-stream/1";
+/// ALPN protocol for gRPC connections that carry only Raft, which the store's own threads serve.
+pub const RAFT_PROTOCOL: &[u8] = b"gantry-raft/1";
 
 /// Replaceable TLS credentials, shared by the server, the clients and certificate renewal.
 #[derive(Clone)]
@@ -36,6 +38,8 @@ pub struct Tls {
     pub server: Arc<ServerConfig>,
     /// Configuration for outgoing gRPC connections.
     pub client: Arc<ClientConfig>,
+    /// Configuration for outgoing Raft connections.
+    pub raft_client: Arc<ClientConfig>,
     /// Configuration for incoming connections that are restricted to streams.
     pub stream_server: Arc<ServerConfig>,
     /// Configuration for outgoing streams.
@@ -107,7 +111,7 @@ impl Tls {
             .with_client_cert_verifier(Arc::new(AllowExpired(verifier)))
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(failed("failed to load the node certificate"))?;
-        server.alpn_protocols = vec![b"h2".to_vec(), STREAM_PROTOCOL.to_vec()];
+        server.alpn_protocols = vec![b"h2".to_vec(), RAFT_PROTOCOL.to_vec(), STREAM_PROTOCOL.to_vec()];
         let mut client = client_builder()?
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)
@@ -119,11 +123,14 @@ impl Tls {
         let (mut stream_server, mut stream_client) = (server.clone(), client.clone());
         stream_server.alpn_protocols = vec![STREAM_PROTOCOL.to_vec()];
         stream_client.alpn_protocols = vec![STREAM_PROTOCOL.to_vec()];
+        let mut raft_client = client.clone();
+        raft_client.alpn_protocols = vec![RAFT_PROTOCOL.to_vec()];
         Ok(Self {
             info: ca::tls_info(&identity.root_pem, &identity.certificate_pem)?,
             identity,
             server: Arc::new(server),
             client: Arc::new(client),
+            raft_client: Arc::new(raft_client),
             stream_server: Arc::new(stream_server),
             stream_client: Arc::new(stream_client),
         })

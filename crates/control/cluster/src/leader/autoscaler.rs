@@ -89,15 +89,17 @@ impl Controller for Autoscalers {
     async fn observe(&mut self, term: &Term) -> Result<Loads> {
         let (state, sessions, limit) = (term.state(), &term.manager.sessions, term.manager.heartbeat() * 3);
         self.load_changes.borrow_and_update();
-        self.services.retain(|id, _| state.service(id).is_some());
-        state.persistent_services().for_each(|service| track(&mut self.services, &state, &service.id));
-        self.fetch_metrics(term);
-        let mut ready = state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
-        let is_whole = !self.services.is_empty()
-            && term.since.elapsed() > limit
-            && ready.all(|node| sessions.has_loads(&node.id, limit));
-        let by_service = self.services.keys().map(|id| (id.clone(), sessions.loads(id, limit))).collect();
-        Ok(Loads { by_service, is_whole })
+        gantry_task::block_in_place(|| {
+            self.services.retain(|id, _| state.service(id).is_some());
+            state.persistent_services().for_each(|service| track(&mut self.services, &state, &service.id));
+            self.fetch_metrics(term);
+            let mut ready = state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
+            let is_whole = !self.services.is_empty()
+                && term.since.elapsed() > limit
+                && ready.all(|node| sessions.has_loads(&node.id, limit));
+            let by_service = self.services.keys().map(|id| (id.clone(), sessions.loads(id, limit))).collect();
+            Ok(Loads { by_service, is_whole })
+        })
     }
 
     fn plan(&mut self, state: &State, loads: Loads, now: Timestamp) -> Step<Self::Effect> {

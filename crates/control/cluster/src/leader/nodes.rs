@@ -16,12 +16,22 @@ const POLL_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(50), Du
 /// A node that contacted the leader within this window is considered alive, regardless of other nodes'
 /// reports.
 const RECENT_CONTACT_WINDOW: Duration = Duration::from_secs(2);
+/// A check that begins this much too late means that the leader is overloaded. Agents allow a second for a
+/// handshake, which takes several turns.
+const MAX_LAG: Duration = Duration::from_millis(500);
+
+/// Since when this leader has been able to hear its nodes.
+#[derive(Clone, Copy)]
+struct Availability {
+    /// Since when it has not stalled for longer than a heartbeat period.
+    listening: Instant,
+    /// Since when it has not lagged by more than [`MAX_LAG`].
+    responsive: Instant,
+}
 
 pub struct NodeHealth {
     detector: FailureDetector,
-    /// Time since which this leader has been processing heartbeats without interruption. Reset after the
-    /// leader stalls.
-    listening: Instant,
+    since: Availability,
     /// When the last step ended.
     idle_since: Instant,
 }
@@ -49,14 +59,19 @@ pub enum Action {
 
 impl NodeHealth {
     pub fn new(term: &Term) -> Self {
-        Self { detector: FailureDetector::default(), listening: term.since, idle_since: term.since }
+        let since = Availability { listening: term.since, responsive: term.since };
+        Self { detector: FailureDetector::default(), since, idle_since: term.since }
     }
 
     /// Restarts all deadlines if this manager was suspended or overloaded since its last step, because
     /// heartbeats may then still be queued.
     fn notice_stall(&mut self, period: Duration) {
-        if self.idle_since.elapsed() > POLL_INTERVAL_RANGE.1 + period {
-            self.listening = Instant::now();
+        let lag = self.idle_since.elapsed().saturating_sub(POLL_INTERVAL_RANGE.1);
+        if lag > period {
+            self.since.listening = Instant::now();
+        }
+        if lag > MAX_LAG {
+            self.since.responsive = Instant::now();
         }
     }
 }
@@ -70,8 +85,8 @@ impl Controller for NodeHealth {
         let period = term.manager.heartbeat();
         self.notice_stall(period);
         term.clocks_synced().await;
-        let listening = self.listening;
-        term.blocking(move |term| heartbeats(term, listening, period)).await
+        let since = self.since;
+        term.blocking(move |term| heartbeats(term, since, period)).await
     }
 
     fn plan(&mut self, state: &State, heard: Heartbeats, now: Timestamp) -> Step<Action> {
@@ -101,7 +116,7 @@ impl Controller for NodeHealth {
                     // The store batches these writes into one commit.
                     join_all(
                         ids.iter()
-                            .map(|id| miss(term, id, limit, |node| is_late(term, &node.id, self.listening))),
+                            .map(|id| miss(term, id, limit, |node| is_late(term, &node.id, self.since))),
                     )
                     .await;
                 }
@@ -129,7 +144,7 @@ impl Controller for NodeHealth {
     }
 }
 
-fn heartbeats(term: &Term, listening: Instant, period: Duration) -> Heartbeats {
+fn heartbeats(term: &Term, since: Availability, period: Duration) -> Heartbeats {
     let (state, store) = (term.state(), &term.manager.store);
     let expected = state
         .nodes()
@@ -141,16 +156,21 @@ fn heartbeats(term: &Term, listening: Instant, period: Duration) -> Heartbeats {
     };
     Heartbeats {
         evidence: evidence(term),
-        late: expected.map(|node| &node.id).filter(|id| is_late(term, id, listening)).cloned().collect(),
+        late: expected.map(|node| &node.id).filter(|id| is_late(term, id, since)).cloned().collect(),
         expired: lease::silent(&state).filter(|id| has_lease_expired(term, id)).cloned().collect(),
         skews: state.nodes().iter().filter_map(|node| skew(&node.id)).collect(),
         period,
     }
 }
 
-fn is_late(term: &Term, id: &NodeId, listening: Instant) -> bool {
+fn is_late(term: &Term, id: &NodeId, since: Availability) -> bool {
     let silent = term.manager.sessions.last_heard(id).map(|heard| heard.elapsed());
-    failure_detector::is_late(silent, listening.elapsed(), term.manager.heartbeat())
+    failure_detector::is_late(
+        silent,
+        since.listening.elapsed(),
+        since.responsive.elapsed(),
+        term.manager.heartbeat(),
+    )
 }
 
 /// Returns whether an unresponsive node's lease has expired, which guarantees that its singleton tasks have

@@ -77,20 +77,28 @@ impl Dialer {
         open(self.addr_of(addr, callee), callee, move || credentials.current().client.clone())
     }
 
-    /// Opens a new connection immediately.
-    pub async fn connect(&self, addr: &str, callee: &Callee) -> io::Result<Channel> {
-        self.connect_with(addr, callee, KEEP_ALIVE_TIMEOUT).await
+    /// Opens a new connection for Raft immediately.
+    pub async fn connect_for_raft(&self, addr: &str, callee: &Callee) -> io::Result<Channel> {
+        self.connect_with(addr, callee, self.credentials.current().raft_client.clone(), KEEP_ALIVE_TIMEOUT)
+            .await
     }
 
-    /// Like [`Self::connect`], for a connection that carries a byte stream.
+    /// Opens a new connection immediately, which will carry a byte stream.
     pub async fn connect_for_stream(&self, addr: &str, callee: &Callee) -> io::Result<Channel> {
-        self.connect_with(addr, callee, STREAM_KEEP_ALIVE_TIMEOUT).await
+        self.connect_with(addr, callee, self.credentials.current().client.clone(), STREAM_KEEP_ALIVE_TIMEOUT)
+            .await
     }
 
-    async fn connect_with(&self, addr: &str, callee: &Callee, keep_alive: Duration) -> io::Result<Channel> {
+    async fn connect_with(
+        &self,
+        addr: &str,
+        callee: &Callee,
+        config: Arc<ClientConfig>,
+        keep_alive: Duration,
+    ) -> io::Result<Channel> {
         let place = self.addr_of(addr, callee);
         let (endpoint, name) = target(&place, callee)?;
-        let (config, target) = (self.credentials.current().client.clone(), place.clone());
+        let target = place.clone();
         let connector = tower::service_fn(move |_| {
             let (place, name, config) = (target.clone(), name.clone(), config.clone());
             async move { connect(&place, name, config).await.map(TokioIo::new) }

@@ -123,7 +123,7 @@ impl Reconnector {
         let mut attempts = FuturesUnordered::new();
         loop {
             if attempts.len() < CONNECT_CONCURRENCY {
-                attempts.push(self.dialer.connect(&self.addr, &self.callee));
+                attempts.push(self.dialer.connect_for_raft(&self.addr, &self.callee));
             }
             let next = tokio::time::sleep(RECONNECT_INTERVAL);
             tokio::pin!(next);

@@ -1,9 +1,10 @@
 //! Accepts TLS connections from other nodes and makes the caller's certificate available to each RPC.
 
 use crate::identity::Subject;
-use crate::identity::tls::{Credentials, STREAM_PROTOCOL};
+use crate::identity::tls::{Credentials, RAFT_PROTOCOL, STREAM_PROTOCOL};
 use crate::rpc::socket::{Listener, Stream};
 use crate::rpc::stream::{NodeStream, StreamHandler};
+use gantry_model::node::NodeRole;
 use rustls::ServerConfig;
 use std::future::Future;
 use std::io;
@@ -54,7 +55,22 @@ impl Connected for Connection {
     }
 }
 
-/// Returns a stream of incoming gRPC connections, and the accept loop that feeds it.
+impl Connection {
+    /// Hands the connection to the current runtime.
+    pub fn adopted(mut self) -> io::Result<Self> {
+        super::socket::adopt(self.stream.get_mut().0).map(|()| self)
+    }
+}
+
+/// The incoming gRPC connections of a manager.
+pub struct Incoming {
+    /// Those that carry only Raft.
+    pub raft: ReceiverStream<Connection>,
+    /// All others.
+    pub other: ReceiverStream<Connection>,
+}
+
+/// Returns the incoming gRPC connections, and the accept loop that feeds them.
 ///
 /// The loop runs until `stop` is canceled, and the address stays bound until the loop exits. Connections that
 /// carry a node-to-node byte stream instead of gRPC are passed to `handler`.
@@ -63,15 +79,16 @@ pub fn accept(
     credentials: Credentials,
     handler: StreamHandler,
     stop: CancellationToken,
-) -> (ReceiverStream<io::Result<Connection>>, impl Future<Output = ()> + Send) {
-    let (ready, connections) = mpsc::channel(BACKLOG);
+) -> (Incoming, impl Future<Output = ()> + Send) {
+    let ((to_raft, raft), (to_other, other)) = (mpsc::channel(BACKLOG), mpsc::channel(BACKLOG));
     let accepting = async move {
         while let Some((stream, addr)) = next(&listener, &stop).await {
             let (credentials, handler) = (credentials.clone(), Arc::clone(&handler));
-            gantry_task::spawn(accept_tls(stream, addr, credentials, handler, ready.clone(), stop.clone()));
+            let servers = [to_raft.clone(), to_other.clone()];
+            gantry_task::spawn(accept_tls(stream, addr, credentials, handler, servers, stop.clone()));
         }
     };
-    (ReceiverStream::new(connections), accepting)
+    (Incoming { raft: raft.into(), other: other.into() }, accepting)
 }
 
 /// Runs a worker's accept loop until `stop` is canceled. The loop accepts only node-to-node byte streams and
@@ -122,18 +139,21 @@ async fn accept_tls(
     addr: SocketAddr,
     credentials: Credentials,
     handler: StreamHandler,
-    ready: mpsc::Sender<io::Result<Connection>>,
+    [raft, other]: [mpsc::Sender<Connection>; 2],
     stop: CancellationToken,
 ) {
     let (config, origin) = (Arc::clone(&credentials.current().server), addr.to_string());
     let Some((stream, subject)) = handshake(stream, &origin, config, &credentials).await else { return };
-    if stream.get_ref().1.alpn_protocol() == Some(STREAM_PROTOCOL) {
-        return serve_stream(stream, subject, handler).await;
-    }
+    let server = match stream.get_ref().1.alpn_protocol() {
+        Some(STREAM_PROTOCOL) => return serve_stream(stream, subject, handler).await,
+        // Nobody else may use the store's threads.
+        Some(RAFT_PROTOCOL) if subject.as_ref().is_some_and(|it| it.role == NodeRole::Manager) => raft,
+        _ => other,
+    };
     let is_expired = subject.as_ref().is_some_and(has_expired);
     let stop = stop.child_token();
     let stopped = Box::pin(stop.clone().cancelled_owned());
-    drop(ready.send(Ok(Connection { stream, caller: Caller { subject, is_expired, addr }, stopped })).await);
+    drop(server.send(Connection { stream, caller: Caller { subject, is_expired, addr }, stopped }).await);
     if is_expired {
         tokio::time::sleep(RENEWAL_TIMEOUT).await;
         stop.cancel();

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_util::either::Either;
 
@@ -46,6 +47,15 @@ pub async fn connect(place: &ManagerAddr) -> io::Result<Stream> {
             UnixStream::connect(ManagerAddr::abstract_name(name)).await.map(Either::Right)
         }
     }
+}
+
+/// Makes the current runtime wait for a connection's events, instead of the one that has accepted it.
+pub fn adopt(stream: &mut Stream) -> io::Result<()> {
+    *stream = match stream {
+        Either::Left(old) => Either::Left(TcpStream::from_std(old.as_fd().try_clone_to_owned()?.into())?),
+        Either::Right(old) => Either::Right(UnixStream::from_std(old.as_fd().try_clone_to_owned()?.into())?),
+    };
+    Ok(())
 }
 
 /// A socket that accepts connections.

@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// How many heartbeats a node may miss.
 pub const MAX_MISSED_HEARTBEATS: u32 = 3;
+/// How many times as many heartbeats a node may miss while the leader is overloaded.
+const MAX_OVERLOAD_FACTOR: u32 = 8;
 /// Limits how many nodes can be declared dead at once. The limit is the node count divided by this value, but
 /// at least 1.
 const MAX_DEAD_DIVISOR: usize = 4;
@@ -51,8 +53,18 @@ impl FailureDetector {
 /// `silent` is the time since the node's last heartbeat. `listening` is the time since this leader started
 /// accepting heartbeats. The shorter of the two is used, because this leader could not have received
 /// heartbeats any earlier.
-pub fn is_late(silent: Option<Duration>, listening: Duration, period: Duration) -> bool {
-    silent.unwrap_or(listening).min(listening) > period * MAX_MISSED_HEARTBEATS
+///
+/// `responsive` is the time since the leader last lagged. The node's connection may have failed because of
+/// that, so only the time since then counts. There is a limit, so that a leader that is always overloaded
+/// still finds lost nodes.
+pub fn is_late(
+    silent: Option<Duration>,
+    listening: Duration,
+    responsive: Duration,
+    period: Duration,
+) -> bool {
+    let (silent, limit) = (silent.unwrap_or(listening).min(listening), period * MAX_MISSED_HEARTBEATS);
+    silent.min(responsive) > limit || silent > limit * MAX_OVERLOAD_FACTOR
 }
 
 /// Evaluates a node's probe results. Returns its path problems, and whether its data path is down.
@@ -112,4 +124,19 @@ pub fn dead_nodes(state: &State, evidence: &Evidence) -> BTreeSet<NodeId> {
     let dead: BTreeSet<NodeId> =
         accused.iter().filter(|id| state.node(id).is_some() && is_dead(id)).cloned().collect();
     if dead.len() > (nodes / MAX_DEAD_DIVISOR).max(1) { BTreeSet::new() } else { dead }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overloaded_leader_waits_longer_but_not_forever() {
+        let seconds = Duration::from_secs;
+        let late = |silent, responsive| {
+            is_late(Some(seconds(silent)), seconds(999), seconds(responsive), seconds(5))
+        };
+        assert_eq!([late(15, 999), late(16, 999), late(60, 15), late(60, 16)], [false, true, false, true]);
+        assert_eq!([late(120, 0), late(121, 0)], [false, true]);
+    }
 }

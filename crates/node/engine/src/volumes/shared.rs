@@ -40,7 +40,8 @@ impl Volumes {
         let link = self.driver(LOCAL).path(&name);
         let dir = link.parent().unwrap_or(&link);
         let made = std::fs::create_dir(dir).and_then(|()| std::os::unix::fs::symlink(&content, &link));
-        made.and_then(|()| std::fs::File::open(dir)?.sync_all()).map_err(io("create symlink", &link))?;
+        gantry_task::block_in_place(|| made.and_then(|()| std::fs::File::open(dir)?.sync_all()))
+            .map_err(io("create symlink", &link))?;
         let record = self.ensure(name, request, false, None).await;
         if record.is_err() {
             crate::dirs::remove_small(dir)?;

@@ -49,6 +49,6 @@ impl BlobDir for HostDir {
     }
 
     fn write<'a>(&'a self, blob: &'a Digest, size: u64, mut content: File) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move { tokio::task::block_in_place(|| self.put(blob, size, &mut content)) })
+        Box::pin(async move { gantry_task::block_in_place(|| self.put(blob, size, &mut content)) })
     }
 }

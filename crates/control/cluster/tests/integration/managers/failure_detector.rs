@@ -72,3 +72,17 @@ async fn a_leader_that_was_deaf_itself_blames_no_node() {
     one.wait_running("next", 2).await;
     assert_eq!(status().await, before, "it was never down");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn managers_whose_other_work_is_stuck_keep_their_leader() {
+    let (one, _two, _three) = crate::lab::three(Store::Raft).await;
+    let log = || one.cluster.log_state().map(|log| (log.leads, log.term));
+    let (before, pause) = (log(), gantry_cluster::Timing::fast().election * 5);
+    assert!(before.is_some_and(|(leads, _)| leads));
+    // All three machines share this runtime's only thread.
+    let stuck = tokio::spawn(async move { std::thread::sleep(pause) });
+    while !stuck.is_finished() {
+        assert_eq!(log(), before);
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}

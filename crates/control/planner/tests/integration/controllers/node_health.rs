@@ -110,7 +110,7 @@ impl NodeHealth {
                 });
                 cluster.record("node health: dead", true);
             }
-        } else if is_late(silent, term_age, Duration::from_secs(HEARTBEAT)) {
+        } else if is_late(silent, term_age, term_age, Duration::from_secs(HEARTBEAT)) {
             assert!(missed > 3 * HEARTBEAT, "{id} is late after {missed} s at second {second}");
             if status.state != NodeState::Down {
                 cluster.world.lose(number);

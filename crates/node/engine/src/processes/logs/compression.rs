@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::{Result, io};
 use crate::index::ContainerIndex;
 use crate::record::LogChoice;
-use gantry_linux::scheduling::{SchedulerAttributes, set_scheduler};
+use gantry_linux::scheduling::set_nice;
 use gantry_runtime::monitor::rotation::{Form, RotationLock, name};
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -46,7 +46,7 @@ pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>) {
         // scan retries.
         let _ = std::thread::Builder::new().name("log-packing".to_owned()).spawn(move || {
             let _done = done;
-            let _ = set_scheduler(SchedulerAttributes { nice: NICE, ..SchedulerAttributes::default() });
+            let _ = set_nice(NICE);
             for log in logs.iter().take_while(|_| !closing.is_cancelled()) {
                 // Ignore errors caused by concurrent removal of the container.
                 if let Some(error) = log.compress().err().filter(|_| log.path.exists()) {
