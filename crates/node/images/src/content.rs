@@ -7,6 +7,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -369,6 +370,9 @@ pub struct StoredBlob {
     pub size: u64,
 }
 
+/// The bytes of a blob after which the kernel is asked to begin writing them to disk.
+const WRITEBACK_INTERVAL: u64 = 8 << 20;
+
 /// A writer for a new blob, which becomes visible on [`Ingest::commit`].
 #[derive(Debug)]
 pub struct Ingest {
@@ -393,7 +397,12 @@ impl Ingest {
     pub fn append(&mut self, bytes: &[u8]) -> Result<()> {
         self.file.write_all(bytes).map_err(io_error("write", &self.path))?;
         self.hasher.update(bytes);
+        let before = self.length;
         self.length += bytes.len() as u64;
+        if before / WRITEBACK_INTERVAL != self.length / WRITEBACK_INTERVAL {
+            // This only shortens the sync in `commit`, which also reports any error.
+            drop(gantry_linux::file::start_writeback(self.file.as_fd()));
+        }
         Ok(())
     }
 

@@ -1,10 +1,11 @@
-//! Single-pass layer unpacking. One thread reads, hashes, stores and decompresses the blob, while another
-//! hashes and extracts the tar.
+//! Single-pass layer unpacking on three threads. The first reads, hashes, stores and decompresses the blob,
+//! the second hashes the tar, and the third extracts it.
 //!
-//! The work is split this way because decompression is the bottleneck. If the input is uncompressed, the
-//! first thread also takes over hashing the tar. The threads share a bounded channel with recycled buffers,
-//! so a layer of any size needs only a few megabytes of memory.
+//! Any of them can be the bottleneck, depending on the compression, the CPU's SHA instructions and the number
+//! of files. The threads are connected by bounded channels with recycled buffers, so a layer of any size
+//! needs at most 20 MB of memory.
 
+use gantry_linux::scheduling::set_nice;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
@@ -22,6 +23,10 @@ use crate::unpack::{Limits, UnpackError, Unpacked, Whiteouts, unpack};
 
 const CHUNK_SIZE: usize = 256 * 1024;
 const QUEUE_DEPTH: usize = 8;
+/// Extraction falls behind among small files and catches up on large ones. This many chunks even that out.
+const EXTRACTION_QUEUE_DEPTH: usize = 64;
+/// Nice value of the hashing and extraction threads, so that the daemon's other work comes first.
+const NICE: i32 = 5;
 
 /// An error unpacking or verifying a layer.
 #[derive(Debug, thiserror::Error)]
@@ -218,28 +223,33 @@ fn unpack_beside<T>(
     compression: Compression,
     feed: impl FnOnce(&mut ChunkWriter) -> T,
 ) -> (T, Result<UnpackedLayer, UnpackError>) {
-    let is_plain = compression == Compression::None;
-    let (early, late) = (is_plain.then(Hasher::default), (!is_plain).then(Hasher::default));
-    let (outgoing, incoming) = sync_channel(QUEUE_DEPTH);
+    let (outgoing, to_hash) = sync_channel::<Vec<u8>>(QUEUE_DEPTH);
+    let (hashed, incoming) = sync_channel(EXTRACTION_QUEUE_DEPTH);
     let (spent, recycled) = channel();
     std::thread::scope(|scope| {
+        let hash = scope.spawn(move || {
+            drop(set_nice(NICE));
+            let (mut hasher, mut size) = (Hasher::default(), 0);
+            for piece in to_hash {
+                hasher.update(&piece);
+                size += piece.len() as u64;
+                if hashed.send(piece).is_err() {
+                    break;
+                }
+            }
+            (hasher.finish(), size)
+        });
         let untar = scope.spawn(move || {
-            let reader = ChunkReader { incoming, spent, piece: Vec::new(), used: 0, hasher: late, length: 0 };
-            let mut archive = TarReader::new(reader);
+            drop(set_nice(NICE));
+            let mut archive = TarReader::new(ChunkReader { incoming, spent, piece: Vec::new(), used: 0 });
             archive.record(tar_split);
             let content = unpack(&mut archive, root, limits, Whiteouts::Overlay)?;
-            Ok::<_, UnpackError>((content, archive.drain()?))
+            Ok::<_, UnpackError>(archive.drain().map(|_| content)?)
         });
-        let mut writer = ChunkWriter { outgoing, recycled, piece: Vec::new(), hasher: early, is_cut: false };
-        let fed = feed(&mut writer);
-        let early = writer.hasher.take();
-        drop(writer);
-        let untarred = untar.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let layer = untarred.map(|(content, reader)| {
-            let diff_id = early.or(reader.hasher).unwrap_or_default().finish();
-            UnpackedLayer { diff_id, tar_size: reader.length, compression, content }
-        });
-        (fed, layer)
+        let fed = feed(&mut ChunkWriter { outgoing, recycled, piece: Vec::new(), is_cut: false });
+        let (diff_id, tar_size) = hash.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let content = untar.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        (fed, content.map(|content| UnpackedLayer { diff_id, tar_size, compression, content }))
     })
 }
 
@@ -432,13 +442,12 @@ impl<S: Read> Read for DecompressedReader<S> {
     }
 }
 
-/// The sending end of the chunk channel, with optional hashing.
+/// The sending end of the chunk channel.
 struct ChunkWriter {
     outgoing: SyncSender<Vec<u8>>,
     recycled: Receiver<Vec<u8>>,
     /// Buffered data that has not been sent yet.
     piece: Vec<u8>,
-    hasher: Option<Hasher>,
     /// Whether the extraction thread has exited.
     is_cut: bool,
 }
@@ -446,9 +455,6 @@ struct ChunkWriter {
 impl ChunkWriter {
     /// Sends a chunk and returns a buffer for the next one.
     fn pass(&mut self, piece: Vec<u8>) -> io::Result<Vec<u8>> {
-        if let Some(hasher) = &mut self.hasher {
-            hasher.update(&piece);
-        }
         self.is_cut = self.outgoing.send(piece).is_err();
         if self.is_cut {
             return Err(io::ErrorKind::BrokenPipe.into());
@@ -478,14 +484,12 @@ impl Write for ChunkWriter {
     }
 }
 
-/// The receiving end of the chunk channel, with optional hashing.
+/// The receiving end of the chunk channel.
 struct ChunkReader {
     incoming: Receiver<Vec<u8>>,
     spent: Sender<Vec<u8>>,
     piece: Vec<u8>,
     used: usize,
-    hasher: Option<Hasher>,
-    length: u64,
 }
 
 impl Read for ChunkReader {
@@ -508,10 +512,6 @@ impl BufRead for ChunkReader {
                 let _ = self.spent.send(spent);
             }
             self.used = 0;
-            if let Some(hasher) = &mut self.hasher {
-                hasher.update(&self.piece);
-            }
-            self.length += self.piece.len() as u64;
         }
         Ok(&self.piece[self.used..])
     }

@@ -220,6 +220,9 @@ pub fn unpack_with<R: BufRead>(
     Ok(unpacker.done)
 }
 
+/// The size in bytes from which a layer's file is written to disk at once. For smaller files, that is slower
+/// than leaving them to the kernel, which merges their writes.
+const MIN_WRITEBACK_SIZE: u64 = 256 << 10;
 /// Size of the directory file descriptor cache. Archives usually group entries by directory.
 const MAX_OPEN_DIRS: usize = 128;
 /// Maximum number of links to follow when a deferred hard link points to other deferred hard links. A longer
@@ -435,6 +438,10 @@ impl Unpacker<'_> {
                     copy(archive, segment.length, write, at.path)?;
                 }
             }
+        }
+        // A layer is synced before it is used, and that sync reports any error.
+        if stored >= MIN_WRITEBACK_SIZE && self.whiteouts == Whiteouts::Overlay {
+            drop(gantry_linux::file::start_writeback(file.as_fd()));
         }
         describe(file.as_fd(), entry, at.path)?;
         rustix::fs::futimens(&file, &timestamps(entry.modified)).map_err(refused("set times of", at.path))
