@@ -22,6 +22,7 @@ const CASES: &[Case<Fixture>] = &[
     full("a branch gets a preview of its own until it is deleted or expires", previews),
     full("variables, credentials and secrets reach only the environments that they are for", settings),
     full("tests run on the new image of the service that they build on", base_images),
+    full("a build step has a memory limit, which can be changed", build_memory),
     full("concurrent changes of a repository are all kept", concurrent_updates),
     full("a repository deploys with its user's permissions, and reads nothing of the host", permissions),
     full("a limited user adds, redeploys and removes a repository in the browser", browser),
@@ -394,6 +395,22 @@ services:
     it.commit(&[("page", "broken")]);
     assert!(cli.fails("git redeploy shop").err.contains("the tests of service web failed"));
     assert_eq!((tags(), it.page()), (before, "one".to_owned()));
+}
+
+fn build_memory(it: &Fixture) {
+    let step = "RUN cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes; \
+                exec busybox dd if=/dev/zero of=/dev/null bs=200M count=1\nEXPOSE 80";
+    it.commit(&[("Dockerfile", &DOCKERFILE.replace("EXPOSE 80", step))]);
+    let cli = it.cli();
+    let error = cli.fails(&format!("git add --poll 0 --build-memory 32m shop {}", it.url)).err;
+    assert!(error.contains("exceeded its memory limit of 32 MiB"), "{error}");
+    let log = cli.ok("git update --build-memory 0 shop");
+    let half = gantry_linux::host::Host::observe().memory / 2;
+    assert!(
+        log.split_whitespace().any(|it| it.parse().is_ok_and(|it: u64| it.abs_diff(half) < 1 << 20)),
+        "{log}"
+    );
+    assert!(cli.fails("git update --build-memory 1k shop").err.contains("at least 6 MiB"));
 }
 
 fn concurrent_updates(it: &Fixture) {

@@ -187,6 +187,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "endpoints",
             "model",
+            "linux",
             "planner",
             "rbac",
             "resources",

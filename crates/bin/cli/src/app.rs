@@ -127,6 +127,7 @@ impl GlobalFlags {
             name,
             frontend,
             is_quiet: false,
+            build_memory: None,
         })
     }
 

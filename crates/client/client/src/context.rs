@@ -22,6 +22,8 @@ pub struct Context {
     pub frontend: Arc<dyn Frontend>,
     /// Whether progress is left out. Results, notices and warnings are still shown.
     pub is_quiet: bool,
+    /// The memory limit of each step of the builds of Compose projects, in bytes.
+    pub build_memory: Option<u64>,
 }
 
 impl Context {

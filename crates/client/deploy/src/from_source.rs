@@ -44,6 +44,7 @@ pub async fn run(source: Source, options: Options, context: &Context) -> Result<
 /// Tests, builds and runs a checkout of the Git controller as the application `name`.
 pub(crate) async fn run_checkout(name: &str, checkout: &Checkout, context: &Context) -> Result<()> {
     let source = Source::find(&format!("{}/{}", checkout.root.display(), checkout.directory), Some(name))?;
+    let context = &Context { build_memory: checkout.build_memory, ..context.clone() };
     build_and_run(source, Options { test: true, ..Options::default() }, Some(checkout), context).await
 }
 

@@ -27,6 +27,7 @@ pub fn run(Request { name, action, .. }: Request) -> ExitCode {
         name: "default".to_owned(),
         frontend: Arc::new(JsonLines::default()),
         is_quiet: false,
+        build_memory: None,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(Error::io("start the event loop"));

@@ -29,6 +29,8 @@ const HOSTNAME: &str = "buildkitsandbox";
 const PIDS_LIMIT_PERCENT: i64 = 15;
 /// How often to check whether a step has reached its PID limit.
 const PIDS_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The exit code of a process that was ended by SIGKILL.
+const KILLED: i32 = 137;
 
 /// A running process, together with the resources that must be kept until the process exits. Dropping this
 /// struct kills the process.
@@ -86,7 +88,7 @@ pub(crate) async fn run(
     let places = around.mount_points();
     let mut spec = spec(work, run, &mut around)?;
     work.inputs.policy().run(&mut spec).await?;
-    let most = spec.resources.pids_limit;
+    let (most, memory) = (spec.resources.pids_limit, spec.resources.memory);
     let command = run.arguments.join(" ");
     let failed = |error: gantry_engine::Error| {
         Error::from(Cause::Process { command: command.clone(), reason: error.full_message() })
@@ -126,6 +128,13 @@ pub(crate) async fn run(
         (gantry_engine::Exit { code, .. }, held) => {
             if let Some((draft, _)) = held {
                 keep_failed(draft);
+            }
+            if code == KILLED && memory > 0 {
+                let hint = format!(
+                    "The step was killed. It has probably exceeded its memory limit of {} MiB.\n",
+                    memory >> 20
+                );
+                entry.output(true, hint.into_bytes());
             }
             Err(Cause::Exit { command, code }.into())
         }

@@ -11,6 +11,7 @@ use gantry_auth::{AuditEvent, Authorizer, Principal, Source};
 use gantry_cluster::Cluster;
 use gantry_endpoints::worker::{self, Checkout, Event, Preview};
 use gantry_http_server::ApiError;
+use gantry_linux::host;
 use gantry_model::error::chain;
 use gantry_model::id::ResourceId;
 use gantry_model::time::Time;
@@ -48,6 +49,16 @@ pub struct Site {
 impl Site {
     fn cluster(&self) -> &Cluster {
         &self.api.authorizer.node.cluster
+    }
+
+    /// Returns the memory limit of a build step, which keeps a build from exhausting the leader's memory.
+    fn build_memory(&self, spec: &GitRepository) -> Option<u64> {
+        if spec.build_memory != 0 {
+            return u64::try_from(spec.build_memory).ok();
+        }
+        let can_limit =
+            self.api.authorizer.node.engine.config().has_cgroups && host::has_controller("memory");
+        can_limit.then(|| host::Host::observe().memory / 2)
     }
 }
 
@@ -323,6 +334,7 @@ impl Sync<'_> {
             root: PathBuf::from("/").join(CHECKOUT),
             directory: spec.directory.clone(),
             variables,
+            build_memory: self.site.build_memory(spec),
             preview: is_preview.then(|| Preview { domain: spec.previews.domain.clone(), is_fork }),
         }
     }

@@ -109,6 +109,8 @@ pub struct Checkout {
     pub directory: String,
     /// The variables to use in place of the environment.
     pub variables: BTreeMap<String, String>,
+    /// The memory limit of each build step, in bytes.
+    pub build_memory: Option<u64>,
     /// Set if the application is a preview.
     pub preview: Option<Preview>,
 }

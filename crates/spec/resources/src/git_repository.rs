@@ -14,6 +14,8 @@ const MAX_NAME_LEN: usize = 24;
 const MAX_PREVIEWS: usize = 20;
 /// The maximum size of all names and values of a set of variables, in bytes.
 const MAX_VARIABLES_SIZE: usize = 64 << 10;
+/// The least memory limit of a container.
+const MIN_BUILD_MEMORY: i64 = 6 << 20;
 
 /// A repository whose branch is deployed as the application with the resource's name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -44,6 +46,8 @@ pub struct GitRepository {
     /// Variables for the Compose file of the deployed branch. Without a Compose file, they are the
     /// container's environment.
     pub variables: BTreeMap<String, String>,
+    /// The memory limit of each build step in bytes. 0 means half of the leader's memory, and -1 no limit.
+    pub build_memory: i64,
     /// Settings of preview environments.
     pub previews: Previews,
     /// Change this number to deploy the branch again, and to retry failed previews.
@@ -67,6 +71,7 @@ impl Default for GitRepository {
             webhook_secret: String::new(),
             registry_secret: String::new(),
             variables: BTreeMap::new(),
+            build_memory: 0,
             previews: Previews::default(),
             force_update: 0,
             user: String::new(),
@@ -240,6 +245,8 @@ impl Resource for GitRepository {
             format!("use up to {MAX_NAME_LEN} lowercase letters, digits and -, starting with a letter");
         require(is_name, "name", &reason)?;
         let it: Self = from_value(spec)?;
+        let has_memory = matches!(it.build_memory, -1 | 0 | MIN_BUILD_MEMORY..);
+        require(has_memory, "BuildMemory", "must be at least 6 MiB, 0 for the default, or -1 for no limit")?;
         // The messages do not quote the URL, because it may contain a password.
         require(!it.url.contains('@'), "URL", "must not contain credentials. Store the token in a secret")?;
         let is_url = (is_http(&it.url) || it.url.starts_with("git://"))

@@ -195,6 +195,7 @@ impl Arguments {
             pushed: outputs.pushed.clone(),
             secrets: self.secret.iter().map(|text| secret::secret(text, &variable)).collect::<Result<_>>()?,
             subrequest: None,
+            memory: None,
             rewrites_times: outputs.rewrites_times,
             add_host: self.add_host.clone(),
             allow: self.allow.clone(),

@@ -94,6 +94,10 @@ pub struct Settings {
     /// The branch to deploy [default for a new repository: main]
     #[arg(short, long)]
     branch: Option<String>,
+    /// Memory limit of each build step, or -1 for none [default: half of the leader's memory]
+    #[arg(long, value_name = "BYTES", allow_negative_numbers = true)]
+    #[arg(value_parser = units::parse_bytes_or_unlimited)]
+    build_memory: Option<i64>,
     /// Do not wait for the deployment
     #[arg(short, long)]
     detach: bool,
@@ -152,6 +156,7 @@ impl Settings {
         }
         set(&mut spec.api_url, self.api_url);
         set(&mut spec.branch, self.branch);
+        set(&mut spec.build_memory, self.build_memory);
         set(&mut spec.directory, self.directory);
         set(&mut spec.poll_seconds, self.poll);
         set(&mut spec.provider, self.provider.map(|word| from_value(&word.into()).ok()));

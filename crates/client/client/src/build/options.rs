@@ -33,6 +33,7 @@ pub struct Options {
     pub cache_to: Vec<String>,
     pub cgroup_parent: Option<String>,
     pub labels: BTreeMap<String, String>,
+    pub memory: Option<u64>,
     pub network: String,
     pub no_cache: bool,
     pub no_cache_filter: Vec<String>,
@@ -99,6 +100,7 @@ pub fn frontend(
             )));
         }
     }
+    flags.memory.into_iter().for_each(|bytes| put("memory", bytes.to_string()));
     if let Some(size) = &flags.shm_size {
         put("shm-size", size.to_string());
     }

@@ -28,6 +28,7 @@ pub async fn run(
     options.secrets =
         section.secrets.iter().map(|mount| read_secret(project, key, mount)).collect::<Result<_>>()?;
     options.platform.extend(non_empty(&service.platform).filter(|_| section.platforms.is_empty()));
+    options.memory = context.build_memory;
     edit(&mut options);
     if options.no_cache {
         options.no_cache_filter.clear();

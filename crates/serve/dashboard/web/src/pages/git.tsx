@@ -71,6 +71,7 @@ async function save(form: FormData, registry: string, known?: string): Promise<s
       Branch: text("branch"),
       Directory: text("directory"),
       PollSeconds: Number(text("poll")),
+      BuildMemory: Math.max(-1, Math.round(Number(text("build-memory")) * 2 ** 20)),
       Provider: text("provider") || null,
       APIURL: text("api"),
       Variables: variables(text("variables"), stored?.Spec.Variables),
@@ -114,6 +115,9 @@ function Fields({ spec }: { spec?: Json }) {
       <label>Access token<input name="token" type="password" autocomplete="new-password" placeholder={kept(spec?.TokenSecret)} /></label>
       <label>Webhook secret<input name="webhook" type="password" autocomplete="new-password" placeholder={kept(spec?.WebhookSecret)} /></label>
       <label>Seconds between checks, or 0 for webhooks only<input name="poll" type="number" min={0} required defaultValue={spec?.PollSeconds ?? 60} /></label>
+      <label>Memory limit of each build step in MiB, or -1 for none
+        <input name="build-memory" type="number" min={-1} step="any" defaultValue={spec?.BuildMemory ? String(spec.BuildMemory < 0 ? -1 : spec.BuildMemory / 2 ** 20) : ""} placeholder="Half of the leader's memory" />
+      </label>
       <label>Branches with previews<input name="previews" defaultValue={previews?.Branches} placeholder="None. For example: feature/*" /></label>
       <label>Previews of pull requests from forks
         <select name="forks">{options([["no", "No"], ["yes", "Yes, without secrets or variables"]], previews?.Forks ? "yes" : "no")}</select>
