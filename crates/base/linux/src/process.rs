@@ -569,7 +569,7 @@ pub fn trim_heap() {
     }
 }
 
-/// Drops file-backed code pages from the resident set.
+/// Drops the pages of code and constants from the resident set.
 ///
 /// A large executable runs most of its code only at startup. Pages that are still needed are faulted back in
 /// from the page cache.
@@ -591,12 +591,14 @@ pub fn release_code_pages() -> io::Result<()> {
     Ok(())
 }
 
-/// Parses a line of `/proc/PID/maps` (proc(5)). Returns the address range if the mapping is executable and
-/// backed by a file.
+/// Parses a line of `/proc/PID/maps` (proc(5)). Returns the address range if it maps a file's code, or its
+/// first segment, which has the constants and the relocation table. Later read-only mappings have been
+/// written to by the dynamic loader.
 fn code_of_file(line: &str) -> Option<(usize, usize)> {
     let mut fields = line.split_ascii_whitespace();
     let (start, end) = fields.next()?.split_once('-')?;
-    let is_code = fields.next() == Some("r-xp") && fields.nth(3).is_some_and(|file| file.starts_with('/'));
+    let is_unmodified = matches!((fields.next()?, fields.next()?), ("r-xp", _) | ("r--p", "00000000"));
+    let is_code = is_unmodified && fields.nth(2).is_some_and(|file| file.starts_with('/'));
     let address = |text| usize::from_str_radix(text, 16).ok();
     is_code.then_some((address(start)?, address(end)?))
 }

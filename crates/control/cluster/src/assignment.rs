@@ -94,7 +94,7 @@ impl Assignments {
             let change = OwnChange::between(&sent.own, &own);
             sent.own = Assignment { shared: Default::default(), ..own };
             if !change.is_empty() {
-                update.own = serde_json::to_vec(&change)?.into();
+                update.own = shared_log::encode(&change)?;
             }
         }
         Ok(Some((state, update)))

@@ -108,7 +108,8 @@ async fn session<T>(
             let message = messages.message().await?.ok_or("the leader closed the session")?;
             changes.extend_from_slice(&message.changes);
             if message.sequence > 0 && !message.is_continued {
-                let parsed = (!changes.is_empty()).then(|| serde_json::from_slice::<Changes>(&changes));
+                let json = (!changes.is_empty()).then(|| zstd::decode_all(&*changes)).transpose()?;
+                let parsed = json.map(|json| serde_json::from_slice::<Changes>(&json));
                 return Ok((message, parsed.transpose()?.map(|it| it.tasks.put).unwrap_or_default()));
             }
         }

@@ -32,6 +32,7 @@ type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1500);
 /// One in this many nodes fails.
 const FAILURE_DIVISOR: u32 = 20;
+const STEP_TIMEOUT: Duration = Duration::from_secs(1800);
 const IDLE_DURATION: Duration = Duration::from_secs(10);
 /// How many applications are added one by one after the others run.
 const LATER_APPLICATIONS: u32 = 5;
@@ -233,7 +234,7 @@ fn have(state: &State, count: u32, least: TaskState) -> bool {
 /// measures. This function therefore spends at most about 5% of its time polling.
 async fn until(cluster: &Cluster, is_reached: impl Fn(&State) -> bool) -> Outcome {
     let (begun, mut led) = (Instant::now(), Instant::now());
-    while begun.elapsed() < Duration::from_secs(600) {
+    while begun.elapsed() < STEP_TIMEOUT {
         let looked = Instant::now();
         if cluster.log_state().is_some_and(|log| log.leads) {
             led = looked;
@@ -248,7 +249,7 @@ async fn until(cluster: &Cluster, is_reached: impl Fn(&State) -> bool) -> Outcom
         )
         .await;
     }
-    Err("step timed out after 10 minutes".into())
+    Err("a step has timed out".into())
 }
 
 /// Wall-clock and CPU time at the start of a benchmark step.

@@ -78,7 +78,7 @@ impl SharedLog {
 }
 
 /// Encodes a delta as one zstd frame. Several frames in a row are a valid stream (RFC 8878, section 3.1).
-fn encode(change: &SharedChange) -> io::Result<Bytes> {
+pub fn encode(change: &impl serde::Serialize) -> io::Result<Bytes> {
     let mut frame = zstd::bulk::compress(&serde_json::to_vec(change)?, COMPRESSION_LEVEL)?;
     frame.shrink_to_fit();
     Ok(frame.into())

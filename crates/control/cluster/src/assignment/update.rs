@@ -18,7 +18,7 @@ const MAX_PIECE_BYTES: usize = 8 << 10;
 pub struct Update {
     /// What [`shared_log::SharedLog::read`] has returned.
     pub shared: VecDeque<Bytes>,
-    /// An [`OwnChange`] as JSON, or nothing.
+    /// An [`OwnChange`] as compressed JSON, or nothing. It stays in memory until a slow node has taken it.
     pub own: Bytes,
 }
 
@@ -108,6 +108,7 @@ impl Receiver {
         shared_log::apply(&std::mem::take(&mut self.shared), &mut self.assignment.shared)?;
         let own = std::mem::take(&mut self.own);
         if !own.is_empty() {
+            let own = zstd::decode_all(&*own)?;
             crate::json::from_slice::<OwnChange>(&own).map_err(io::Error::from)?.apply(&mut self.assignment);
         }
         Ok(Some(self.assignment.clone()))
@@ -121,13 +122,22 @@ mod tests {
     use gantry_model::task::Task;
 
     fn sent() -> (Assignment, Vec<SessionMessage>) {
-        let task = |it| Task { id: TaskId::parse(&format!("t{it:03}")).unwrap(), ..Task::default() }.into();
-        let mut assignment = Assignment { tasks: (0..200).map(task).collect(), ..Assignment::default() };
+        // The names keep the update from being compressed into one piece.
+        let name = |it: u32| gantry_model::digest::Digest::from_content(&it.to_le_bytes()).hex();
+        let task = |it| {
+            Task {
+                id: TaskId::parse(&format!("t{it:03}")).unwrap(),
+                service_name: name(it),
+                ..Task::default()
+            }
+            .into()
+        };
+        let mut assignment = Assignment { tasks: (0..800).map(task).collect(), ..Assignment::default() };
         assignment.shared.mesh.vni = 4096;
-        let own = serde_json::to_vec(&OwnChange::between(&Assignment::default(), &assignment)).unwrap();
+        let own = shared_log::encode(&OwnChange::between(&Assignment::default(), &assignment)).unwrap();
         let shared = shared_log::SharedLog::default().read(&assignment.shared, None).unwrap().1.into();
         let last = SessionMessage { index: 7, ..SessionMessage::default() };
-        let messages = Update { shared, own: own.into() }.into_messages(last, &mut 0).collect();
+        let messages = Update { shared, own }.into_messages(last, &mut 0).collect();
         (assignment, messages)
     }
 

@@ -324,7 +324,7 @@ impl SessionTask {
             if let Some((update, last)) = next {
                 let is_first = sequence == 0;
                 for message in update.into_messages(last, &mut sequence) {
-                    sender.send(Ok(message)).await.ok()?;
+                    sender.send(Box::new(message)).await.ok()?;
                 }
                 if is_first {
                     manager.sessions.greeted(node, session, sender.clone());
@@ -387,7 +387,7 @@ async fn wait_for_index(settled: &mut watch::Receiver<u64>, index: Option<&u64>)
 
 #[tonic::async_trait]
 impl Dispatcher for DispatcherService {
-    type SessionStream = ReceiverStream<Result<SessionMessage, Status>>;
+    type SessionStream = BoxStream<'static, Result<SessionMessage, Status>>;
     type HeartbeatsStream = BoxStream<'static, Result<HeartbeatReply, Status>>;
 
     async fn session(
@@ -412,7 +412,7 @@ impl Dispatcher for DispatcherService {
         let manager = self.manager.clone();
         let follower = SessionTask { manager, node: subject.node_id, session, sender, end, notify };
         self.manager.tasks.spawn(gantry_task::boxed(follower.run()));
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(Response::new(ReceiverStream::new(stream).map(|message| Ok(*message)).boxed()))
     }
 
     async fn heartbeats(

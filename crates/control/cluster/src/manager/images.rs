@@ -53,7 +53,9 @@ impl Manager {
         for sender in nodes.iter().filter_map(|node| self.sessions.sender(node)) {
             let (message, stopped) =
                 (SessionMessage { has_image_request: true, ..Default::default() }, self.stopped());
-            self.spawn(async move { drop(stopped.run_until_cancelled(sender.send(Ok(message))).await) });
+            self.spawn(
+                async move { drop(stopped.run_until_cancelled(sender.send(Box::new(message))).await) },
+            );
         }
     }
 

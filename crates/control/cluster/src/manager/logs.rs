@@ -391,7 +391,7 @@ async fn ask_node(
     let (sender, messages) = mpsc::channel(1);
     manager.sessions.subscribe(subscription.clone(), node.clone(), sender);
     let message = SessionMessage { logs, ..SessionMessage::default() };
-    let sent = tokio::time::timeout(Duration::from_secs(2), session.send(Ok(message))).await;
+    let sent = tokio::time::timeout(Duration::from_secs(2), session.send(Box::new(message))).await;
     if !matches!(sent, Ok(Ok(()))) {
         manager.sessions.unsubscribe(&subscription);
         return Err(Error::unavailable("the node is not accepting messages"));

@@ -12,10 +12,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
 
-/// Sends messages into a session's stream.
-pub type SessionSender = mpsc::Sender<Result<SessionMessage, Status>>;
+/// Sends messages into a session's stream. They are boxed because a channel allocates room for 64 of them.
+pub type SessionSender = mpsc::Sender<Box<SessionMessage>>;
 /// Sends log messages to their reader.
 pub type LogSender = mpsc::Sender<Vec<LogMessage>>;
 

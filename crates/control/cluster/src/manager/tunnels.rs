@@ -130,7 +130,7 @@ impl Manager {
         self.await_sessions(vec![node.clone()]).await;
         let session = self.sessions.sender(&node).ok_or_else(|| refuse("the node is not connected"))?;
         let message = SessionMessage { invitation: Some(invitation.clone()), ..SessionMessage::default() };
-        match tokio::time::timeout(CALLBACK_TIMEOUT, session.send(Ok(message))).await {
+        match tokio::time::timeout(CALLBACK_TIMEOUT, session.send(Box::new(message))).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(refuse("the node is not accepting messages")),
         }

@@ -8,8 +8,9 @@ use tonic_prost::{ProstDecoder, ProstEncoder};
 /// Initial buffer size for each stream. With tonic's default of 8 KiB, the buffers would make up a quarter of
 /// the memory that the leader uses for each agent.
 const INITIAL_BUFFER_BYTES: usize = 512;
-/// Number of bytes to collect from queued messages before sending them as one batch. Matches tonic's default.
-const YIELD_THRESHOLD: usize = 32 << 10;
+/// Number of bytes to collect from queued messages before sending them as one batch. A stream keeps a buffer
+/// as large as its largest batch, so tonic's default of 32 KiB would be a third of the memory for each agent.
+const YIELD_THRESHOLD: usize = 1 << 10;
 
 /// A Protobuf codec with small initial buffers.
 pub struct Codec<T, U>(PhantomData<(T, U)>);

@@ -12,10 +12,12 @@ use crate::error::ValidationError;
 use crate::ids::Ids;
 use crate::object::Object;
 use crate::orchestrator;
-use crate::resource::{Resources, Typed};
+use crate::resource::Typed;
 use crate::state::State;
+use crate::table::Keyed as _;
 use crate::write::{self, Target};
 use gantry_model::id::{ResourceId, ServiceId};
+use gantry_model::node::Node;
 use gantry_model::operation_status::OperationState;
 use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
 use gantry_model::task::TaskState;
@@ -27,6 +29,7 @@ use gantry_resources::application::{
 use gantry_resources::release::Release;
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// How long a task may be unschedulable before the deployment considers its service failed.
 const UNSCHEDULABLE_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
@@ -43,6 +46,9 @@ const RECOVERY_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 const PORT_RELEASE_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 /// Maximum number of services written per batch. Client writes are blocked during a batch.
 const MAX_WRITES: usize = 100;
+/// How long a deployment that waits for its services may be skipped. This covers what it reads indirectly,
+/// such as the networks of a service.
+const MAX_SKIP: SignedDuration = SignedDuration::from_secs(5);
 
 /// State machine that drives running deployments. Its memory holds only a cache and timers. After a leader
 /// change, the timers start again from zero.
@@ -50,8 +56,8 @@ const MAX_WRITES: usize = 100;
 pub struct Deployer {
     /// Timers by application ID and generation.
     timers: BTreeMap<(ResourceId, u64), Timers>,
-    /// The resources of the last planning pass.
-    seen: Resources,
+    /// The state of the last planning pass.
+    seen: State,
     /// The applications that have a running deployment, an unfinished release or abandoned tasks.
     active: BTreeSet<String>,
 }
@@ -70,12 +76,28 @@ struct Timers {
     failing: BTreeMap<String, Timestamp>,
     /// Time at which all services became settled.
     settled: Option<Timestamp>,
+    /// Set while the deployment waits for its services, and nothing that it depends on has changed.
+    waiting: Option<Waiting>,
+}
+
+/// The result of a step that wrote nothing.
+#[derive(Debug, Clone, Copy)]
+struct Waiting {
+    since: Timestamp,
+    wake_at: Option<Timestamp>,
+}
+
+impl Waiting {
+    fn holds_at(self, now: Timestamp) -> bool {
+        (self.since..self.since + MAX_SKIP).contains(&now) && self.wake_at.is_none_or(|time| now < time)
+    }
 }
 
 impl Deployer {
     /// Returns the next deployment step, or the time at which to plan again.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
-        self.find_active(state);
+        let seen = std::mem::replace(&mut self.seen, state.clone());
+        self.find_active(state, &seen);
         let running = self.active.iter().filter_map(|name| state.resources().get::<Application>(name));
         let running = running.filter_map(|it| Some((it, it.status.running()?)));
         let running: BTreeMap<_, _> =
@@ -87,29 +109,37 @@ impl Deployer {
             let abandoned = data::abandoned_tasks(state, name).into_iter();
             plan.changes.extend(abandoned.filter_map(|id| data::removal(state, id)));
         }
+        let is_affected = (!running.is_empty()).then(|| affected(&seen, state));
         for (key, (application, status)) in running {
             let timers = self.timers.entry(key).or_default();
-            if plan.changes.is_empty() {
+            timers
+                .waiting
+                .take_if(|it| !it.holds_at(now) || is_affected.as_ref().is_some_and(|is| is(application)));
+            let mut own = Plan { changes: Vec::new(), wake_at: timers.waiting.and_then(|it| it.wake_at) };
+            if plan.changes.is_empty() && timers.waiting.is_none() {
                 let mut step = Step {
                     state: state.clone(),
                     status: status.clone(),
                     application,
                     now,
                     ids,
-                    plan: &mut plan,
+                    plan: &mut own,
                 };
                 let advanced = step.advance(timers);
                 step.write_status(advanced);
+                let is_waiting = own.changes.is_empty() && status.stage == Stage::Services;
+                timers.waiting = is_waiting.then_some(Waiting { since: now, wake_at: own.wake_at });
             }
+            plan.changes.append(&mut own.changes);
+            plan.wake_at = plan.wake_at.into_iter().chain(own.wake_at).min();
         }
         plan
     }
 
-    fn find_active(&mut self, state: &State) {
-        let (resources, seen) =
-            (state.resources(), std::mem::replace(&mut self.seen, state.resources().clone()));
+    fn find_active(&mut self, state: &State, seen: &State) {
+        let (resources, seen) = (state.resources(), seen.resources());
         let written =
-            |kind| resources.changes(&seen, kind).into_iter().filter_map(|it| Some(&it.now?.raw.metadata));
+            |kind| resources.changes(seen, kind).into_iter().filter_map(|it| Some(&it.now?.raw.metadata));
         self.active.extend(written(Application::KIND).map(|it| it.name.clone()));
         self.active.extend(written(Release::KIND).filter_map(|it| it.labels.get(LABEL_STACK).cloned()));
         self.active.retain(|name| {
@@ -122,6 +152,28 @@ impl Deployer {
     /// Returns whether there is nothing to plan until an application or a release is written.
     pub fn is_idle(&self) -> bool {
         self.active.is_empty()
+    }
+}
+
+/// Returns a function that tells whether a deployment that waits for its services may see a difference
+/// between two states. Without it, each report of a task would cost a pass over the tasks of all running
+/// deployments.
+fn affected<'s>(old: &'s State, new: &'s State) -> impl Fn(Typed<'_, Application>) -> bool + 's {
+    let groups = new.indexes.by_service.changes(&old.indexes.by_service);
+    let ids = groups.iter().filter_map(|it| ServiceId::parse(it.latest().key()).ok());
+    let services = ids.flat_map(|id| [old.service(&id), new.service(&id)]).flatten();
+    let names = BTreeSet::from_iter(services.map(|it| it.spec.name.as_str()));
+    let placement = |node: Option<&'s Arc<Node>>| node.map(|it| (it.status.state, &it.spec));
+    let has_nodes =
+        new.nodes().changes(old.nodes()).iter().any(|it| placement(it.before) != placement(it.now));
+    move |Typed { metadata, spec, .. }| {
+        has_nodes
+            || old
+                .resources()
+                .get::<Application>(&metadata.name)
+                .is_none_or(|it| it.metadata.version != metadata.version)
+            || spec.services.values().any(|it| names.contains(it.spec.name.as_str()))
+            || spec.submitter.as_deref().is_some_and(|user| !is_active(new, user))
     }
 }
 
