@@ -20,6 +20,8 @@ mod subnets;
 mod volumes;
 mod webhook;
 
+pub use cluster::evaluate_cluster;
+
 use crate::Monitor;
 use gantry_endpoints::monitoring::{self as api, Severity};
 use gantry_model::time::Time;
@@ -34,7 +36,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The interval between rule evaluations.
-const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
+pub const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a worker waits for the leader to return the alert silences. After this timeout, the worker uses
 /// the silences that it has cached.
 const SILENCES_TIMEOUT: Duration = Duration::from_secs(2);

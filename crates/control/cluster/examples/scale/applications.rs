@@ -2,7 +2,6 @@
 
 use crate::{Outcome, lab};
 use gantry_cluster::Cluster;
-use gantry_cluster::controller::{Controller, Step, Term, Watched};
 use gantry_model::container::Mount;
 use gantry_model::id::{NetworkId, SecretId};
 use gantry_model::network::{Network, NetworkSpec};
@@ -10,9 +9,9 @@ use gantry_model::secret::{DataSpec, Secret};
 use gantry_model::service::{
     FileTarget, NetworkAttachmentConfig, SecretReference, ServiceSpec, UpdateConfig,
 };
+use gantry_planner::application::Submission;
 use gantry_planner::application::objects::Claim;
-use gantry_planner::application::{Deployer, Submission};
-use gantry_planner::{ClusterNetwork, Ids, Object, State};
+use gantry_planner::{ClusterNetwork, Object};
 use gantry_rbac::edit;
 use gantry_rbac::record::{Token, User};
 use gantry_resources::application::{Application, Component, LABEL_STACK};
@@ -24,29 +23,6 @@ use std::time::Duration;
 /// The engine label of the agents that the benchmark kills. They get no volumes.
 pub const DOOMED_LABEL: &str = "doomed";
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The daemon's deployment controller, which is in a crate above this one.
-#[derive(Default)]
-pub struct Deployments(Deployer);
-
-impl Controller for Deployments {
-    const NAME: &'static str = "deployments";
-    const IS_EXCLUSIVE: bool = true;
-    type Observation = Ids;
-    type Effect = ();
-
-    async fn observe(&mut self, term: &Term) -> gantry_cluster::Result<Ids> {
-        term.ids()
-    }
-
-    fn plan(&mut self, state: &State, mut ids: Ids, now: Timestamp) -> Step<()> {
-        self.0.plan(state, now, &mut ids).into()
-    }
-
-    fn watches(&self) -> &'static [Watched] {
-        if self.0.is_idle() { &[Watched::Resources] } else { &[Watched::Everything] }
-    }
-}
 
 /// Deploys an application with a network and two secrets. One of its tasks has a volume, and the others are
 /// behind a route.

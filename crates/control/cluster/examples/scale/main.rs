@@ -15,15 +15,18 @@ mod rpc {
 }
 
 use gantry_cluster::{Cluster, InitRequest, JoinRequest, RegistryAuthFrom, Rollback, StoreSpec, Timing};
+use gantry_controllers::deployments::DeploymentController;
 use gantry_model::node::{Availability, NodeState};
 use gantry_model::secret::DataSpec;
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::TaskState;
+use gantry_monitoring::alerts;
 use gantry_planner::State;
 use gantry_planner::application::{services, status};
 use lab::Machine;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit};
 use std::process::{Child, Command};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -87,7 +90,18 @@ async fn follow(leader: &str, token: &str) -> Outcome {
         ..JoinRequest::default()
     };
     machine.cluster.join(request).await?;
-    std::future::pending().await
+    evaluate_alerts(machine.cluster.clone()).await
+}
+
+/// Evaluates the alert rules as each manager does. Returns only with an error.
+async fn evaluate_alerts(cluster: Cluster) -> Outcome {
+    let shared = Arc::new((cluster, alerts::Alerts::default(), alerts::rules::Rules::default()));
+    loop {
+        tokio::time::sleep(alerts::EVALUATION_INTERVAL).await;
+        let shared = Arc::clone(&shared);
+        gantry_task::spawn_blocking(move || alerts::evaluate_cluster(&shared.0, &shared.1, false, &shared.2))
+            .await?;
+    }
 }
 
 async fn lead(agents: u32, applications: u32, tasks: u32, store: &str) -> Outcome {
@@ -99,7 +113,8 @@ async fn lead(agents: u32, applications: u32, tasks: u32, store: &str) -> Outcom
     let etcd = (store == "etcd").then(|| lab::new_etcd(&[]));
     let leader = Machine::with("leader", Timing::default()).await;
     let cluster = &leader.cluster;
-    cluster.controllers().register(|_| applications::Deployments::default());
+    cluster.controllers().register(|_| DeploymentController::default());
+    tokio::spawn(evaluate_alerts(cluster.clone()));
     let mut spec = SwarmSpec { name: "default".into(), ..SwarmSpec::default() };
     spec.dispatcher.heartbeat_period = HEARTBEAT_INTERVAL.as_nanos().try_into()?;
     let (listen_addr, advertise_addr) = (leader.addr.clone(), leader.addr.clone());

@@ -90,6 +90,13 @@ impl Leader {
 
     /// Deploys an application with a network, a route, a secret and a volume on the node `host`.
     fn deploy(&mut self, name: &str, host: usize) {
+        self.submit(name, host);
+        self.converge();
+        let status = application::status(&self.world.state, name);
+        assert_eq!(status.deployments[0].state, OperationState::Succeeded, "{status:?}");
+    }
+
+    fn submit(&mut self, name: &str, host: usize) {
         let (labels, secret) =
             (BTreeMap::from([(LABEL_STACK.to_owned(), name.to_owned())]), self.secret(name));
         let spec = NetworkSpec { name: name.into(), labels: labels.clone(), ..NetworkSpec::default() };
@@ -121,9 +128,6 @@ impl Leader {
             ..Submission::default()
         };
         self.world.apply(&application::submit(&self.world.state, &submission, self.world.now).unwrap());
-        self.converge();
-        let status = application::status(&self.world.state, name);
-        assert_eq!(status.deployments[0].state, OperationState::Succeeded, "{status:?}");
     }
 
     fn measure(&self, change: fn(&mut Self)) -> Work {
@@ -226,4 +230,33 @@ fn the_work_for_a_change_grows_only_with_what_it_has_to_consider() {
         }
     }
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+fn a_report_makes_the_deployer_read_only_its_own_deployment() {
+    let reads = |applications: usize, delay: i64| {
+        let mut leader = Leader::new(2, 0);
+        (0..applications).for_each(|number| leader.submit(&format!("app{number}"), 1));
+        let Leader { world, deployer, .. } = &mut leader;
+        loop {
+            let mut changes = deployer.plan(&world.state, world.now, &mut world.ids).changes;
+            if changes.is_empty() {
+                changes = world.planner.plan(&world.state, world.now, &mut world.ids).changes;
+            }
+            if changes.is_empty() {
+                break;
+            }
+            world.apply(&changes);
+        }
+        let task = world.state.tasks().iter().find(|it| it.service_name == "app0_db").unwrap().id.clone();
+        let status = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
+        world.apply(&[Change::Status { task, status }]);
+        let before = gantry_planner::reads();
+        deployer.plan(&world.state, world.now + jiff::SignedDuration::from_secs(delay), &mut world.ids);
+        gantry_planner::reads() - before
+    };
+    // It still looks each application and its releases up, but not their services and tasks.
+    let per_application = |delay| (reads(LARGE, delay) - reads(SMALL, delay)) / (LARGE - SMALL) as u64;
+    let (at_once, later) = (per_application(0), per_application(60));
+    assert!(at_once <= 14 && later > at_once + 8, "{at_once} reads, and {later} in a full pass");
 }

@@ -1,7 +1,6 @@
 //! Alerts for certificates that are missing or expire soon.
 
 use super::{Alert, Severity};
-use crate::MonitorSettings;
 use gantry_executor::certificates::TlsHosts;
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::SecretId;
@@ -33,13 +32,7 @@ pub struct CertificateCache {
 
 impl CertificateCache {
     /// Returns the alerts for HTTP ingress certificates that are missing or expire within `limit` days.
-    pub fn evaluate(
-        &mut self,
-        state: &State,
-        settings: &MonitorSettings,
-        now: Timestamp,
-        limit: i64,
-    ) -> Vec<Alert> {
+    pub fn evaluate(&mut self, state: &State, serves_https: bool, now: Timestamp, limit: i64) -> Vec<Alert> {
         let labelled =
             state.secrets().iter().filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL));
         let secrets: Vec<_> = labelled.map(|secret| (secret.id.clone(), secret.version)).collect();
@@ -51,7 +44,7 @@ impl CertificateCache {
         let mut alerts = sites(state, &self.stored, services, now, limit);
         for host in BTreeSet::from_iter(services.values().flatten()) {
             let problem = problem(state, &self.stored, host, now)
-                .filter(|problem| settings.serves_https || matches!(problem, Problem::Failed(_)));
+                .filter(|problem| serves_https || matches!(problem, Problem::Failed(_)));
             alerts.extend(problem.and_then(|problem| missing(host, &problem)));
         }
         alerts

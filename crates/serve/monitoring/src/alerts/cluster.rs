@@ -3,8 +3,9 @@
 
 use super::crash_loops::CrashLoops;
 use super::rules::Rules;
-use super::{Alert, ServiceCounts, Severity, certificates};
+use super::{Alert, Alerts, ServiceCounts, Severity, certificates};
 use crate::Monitor;
+use gantry_cluster::Cluster;
 use gantry_model::duration;
 use gantry_model::image_transfer::DistributedImage;
 use gantry_model::job::{JobProblem, JobProblemKind, Run, RunState};
@@ -28,12 +29,25 @@ const ROLLBACK_WINDOW_SECS: i64 = 3600;
 /// The maximum number of job alerts. A cluster without free capacity may have thousands of late jobs.
 const MAX_JOB_ALERTS: usize = 100;
 
-/// Evaluates the cluster rules. Returns no alerts unless this node is a manager.
-pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
-    let nodes = monitor.cluster.known_nodes();
-    let Some(state) = monitor.cluster.known_state() else { return Vec::new() };
+/// Evaluates the rules that need a manager.
+pub(super) fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
+    let Monitor { cluster, settings, .. } = monitor;
+    let mut alerts = evaluate_cluster(cluster, &monitor.alerts, settings.serves_https, rules);
+    // Only this manager knows its own settings, so the alert belongs to the node.
+    if let Some(state) = cluster.known_state().filter(|_| cluster.has_leader() && !cluster.is_leader()) {
+        alerts.extend(certificates::settings_mismatch(&state, &settings.acme, &monitor.name));
+    }
+    alerts.retain(|alert| rules.has(&alert.rule));
+    alerts
+}
+
+/// Evaluates the cluster rules, whether or not they are turned on. Returns no alerts unless this node is a
+/// manager. Blocking.
+pub fn evaluate_cluster(cluster: &Cluster, known: &Alerts, serves_https: bool, rules: &Rules) -> Vec<Alert> {
+    let nodes = cluster.known_nodes();
+    let Some(state) = cluster.known_state() else { return Vec::new() };
     let now = Timestamp::now();
-    let mut alerts = managers(&nodes, monitor.cluster.majority(), &monitor.cluster.info().error);
+    let mut alerts = managers(&nodes, cluster.majority(), &cluster.info().error);
     // Without a leader, this manager's view of the cluster is stale.
     if alerts.iter().all(|alert| alert.rule != "NoLeader") {
         alerts.extend(nodes.iter().filter_map(lost));
@@ -41,25 +55,24 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().flat_map(|node| paths(&state, node)));
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(nodes.iter().filter_map(other_hostname));
-        alerts.extend(
-            monitor.alerts.invalid_routes.lock().evaluate(&state).into_iter().map(|it| it.of_service(&state)),
-        );
-        alerts.extend(monitor.alerts.certificates.lock().evaluate(
+        alerts
+            .extend(known.invalid_routes.lock().evaluate(&state).into_iter().map(|it| it.of_service(&state)));
+        alerts.extend(known.certificates.lock().evaluate(
             &state,
-            &monitor.settings,
+            serves_https,
             now,
             rules.limits.certificate_expires,
         ));
         alerts.extend(invalid_resources(&state));
-        alerts.extend(super::volumes::evaluate(&state, monitor.cluster.now()));
-        alerts.extend(super::plans::evaluate(&state, monitor.cluster.now()));
-        alerts.extend(monitor.cluster.known_distributed_images().iter().filter_map(image_at_risk));
+        alerts.extend(super::volumes::evaluate(&state, cluster.now()));
+        alerts.extend(super::plans::evaluate(&state, cluster.now()));
+        alerts.extend(cluster.known_distributed_images().iter().filter_map(image_at_risk));
         alerts.extend(super::fleet::evaluate(&state));
         alerts.extend(super::subnets::of_cluster(&state));
         alerts.extend(invalid_services(&state));
-        alerts.extend(jobs(&state, monitor.cluster.now()).into_iter().map(|it| it.of_service(&state)));
-        let mut loops = monitor.alerts.crash_loops.lock();
-        loops.observe(&state, monitor.cluster.now());
+        alerts.extend(jobs(&state, cluster.now()).into_iter().map(|it| it.of_service(&state)));
+        let mut loops = known.crash_loops.lock();
+        loops.observe(&state, cluster.now());
         let mut counts = ServiceCounts::default();
         for service in state.persistent_services() {
             let status = service_status(&state, service);
@@ -72,14 +85,9 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
             let own = service_alert(&state, service, &status, &loops, rules, now);
             alerts.extend(own.into_iter().map(|it| it.owned_by(&service.spec.labels)));
         }
-        *monitor.alerts.service_counts.lock() = Some(counts);
+        *known.service_counts.lock() = Some(counts);
     }
     alerts.iter_mut().for_each(|alert| alert.is_of_cluster = true);
-    // Only this manager knows its own settings, so the alert belongs to the node.
-    if monitor.cluster.has_leader() && !monitor.cluster.is_leader() {
-        alerts.extend(certificates::settings_mismatch(&state, &monitor.settings.acme, &monitor.name));
-    }
-    alerts.retain(|alert| rules.has(&alert.rule));
     alerts
 }
 
