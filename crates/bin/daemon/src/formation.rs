@@ -393,5 +393,5 @@ fn hosts<'a>(addresses: impl Iterator<Item = &'a String>) -> BTreeSet<IpAddr> {
 }
 
 fn save(path: &std::path::Path, record: &Record) -> io::Result<()> {
-    gantry_linux::file::replace_durably(path, &serde_json::to_vec(record)?)
+    gantry_task::block_in_place(|| gantry_linux::file::replace_durably(path, &serde_json::to_vec(record)?))
 }

@@ -118,7 +118,7 @@ impl HostActions {
                 fs::remove_file(entry.path()).map_err(self.io())?;
             }
         }
-        replace_durably(&self.package(digest), &bytes).map_err(self.io())
+        gantry_task::block_in_place(|| replace_durably(&self.package(digest), &bytes)).map_err(self.io())
     }
 
     /// Starts the action `id` unless it was started before, and returns its state.
@@ -187,7 +187,7 @@ impl HostActions {
             fs::write(self.dir.join("exit"), "")?;
             fs::write(&self.marker, id)?;
             fs::write(self.dir.join("name"), action.name())?;
-            replace_durably(&self.dir.join("id"), id.as_bytes())?;
+            gantry_task::block_in_place(|| replace_durably(&self.dir.join("id"), id.as_bytes()))?;
             // In the daemon's own unit, a restart of the daemon would affect the command.
             let mut command = Command::new(if self.is_service { "systemd-run" } else { "env" });
             if self.is_service {

@@ -451,7 +451,7 @@ impl Ingest {
             self.leftover = PartialPolicy::Remove;
             return Err(ContentError::WrongDigest { expected: *expected, actual });
         }
-        self.file.sync_data().map_err(io_error("sync", &self.path))?;
+        gantry_task::block_in_place(|| self.file.sync_data()).map_err(io_error("sync", &self.path))?;
         let target = self.store.path(&actual);
         fs::rename(&self.path, &target).map_err(io_error("rename to", &target))?;
         // The temporary file has been renamed, so there is nothing left to clean up.
@@ -484,7 +484,8 @@ impl Drop for Ingest {
 
 /// Syncs a directory to make renames in it durable.
 pub(crate) fn sync_dir(path: &Path) -> Result<()> {
-    File::open(path).and_then(|dir| dir.sync_all()).map_err(io_error("sync directory", path))
+    gantry_task::block_in_place(|| File::open(path).and_then(|dir| dir.sync_all()))
+        .map_err(io_error("sync directory", path))
 }
 
 #[cfg(test)]

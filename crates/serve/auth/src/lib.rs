@@ -138,7 +138,9 @@ impl Authorizer {
                 false => std::fs::remove_file(&self.mark).or_else(ignore_missing)?,
             }
             self.is_marked.store(has_users, Ordering::Relaxed);
-            self.mark.parent().map_or(Ok(()), |dir| std::fs::File::open(dir)?.sync_all())?;
+            self.mark
+                .parent()
+                .map_or(Ok(()), |dir| gantry_task::block_in_place(|| std::fs::File::open(dir)?.sync_all()))?;
         }
         Ok(())
     }

@@ -39,13 +39,14 @@ pub fn name(path: &Path) -> String {
 
 /// Replaces a file atomically and durably. The new file is readable only by its owner.
 pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
-    gantry_linux::file::replace_durably(path, content).map_err(on("write", path))
+    gantry_task::block_in_place(|| gantry_linux::file::replace_durably(path, content))
+        .map_err(on("write", path))
 }
 
 /// Flushes the file system that contains `dir` to disk.
 pub fn sync(dir: &Path) -> Result<()> {
     let open = File::open(dir).map_err(on("open", dir))?;
-    rustix::fs::syncfs(open).map_err(on("sync", dir))
+    gantry_task::block_in_place(|| rustix::fs::syncfs(open)).map_err(on("sync", dir))
 }
 
 /// Removes a file or directory tree if it exists, without following symlinks or crossing mount points.
@@ -55,6 +56,6 @@ pub fn remove(path: &Path) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         other => other.map_err(on("open", parent))?,
     };
-    let removed = gantry_linux::root::remove_tree_at(parent.as_fd(), name);
-    removed.and_then(|()| parent.sync_all()).map_err(on("remove", path))
+    let remove = || gantry_linux::root::remove_tree_at(parent.as_fd(), name).and_then(|()| parent.sync_all());
+    gantry_task::block_in_place(remove).map_err(on("remove", path))
 }

@@ -178,7 +178,7 @@ impl Journal {
             return Ok(());
         }
         std::fs::rename(&path, dir.join(ROLLBACK_FILE))
-            .and_then(|()| std::fs::File::open(dir)?.sync_all())
+            .and_then(|()| gantry_task::block_in_place(|| std::fs::File::open(dir)?.sync_all()))
             .map_err(on("rename", &path))
     }
 

@@ -142,8 +142,10 @@ pub fn make_dir(dir: &Path) -> Result<(), IdentityError> {
 pub fn replace(path: &Path, content: &[u8]) -> Result<(), IdentityError> {
     // Concurrent writers must not share a temporary file.
     static WRITER: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-    let _guard = WRITER.lock();
-    gantry_linux::file::replace_durably(path, content).map_err(failed("replace", path))
+    gantry_task::block_in_place(|| {
+        let _guard = WRITER.lock();
+        gantry_linux::file::replace_durably(path, content).map_err(failed("replace", path))
+    })
 }
 
 /// Removes a file or directory using `operation`, ignoring a missing path.

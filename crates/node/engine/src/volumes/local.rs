@@ -237,7 +237,8 @@ pub(super) fn rename(from: &Path, to: &Path, flags: RenameFlags) -> Result<()> {
 
 /// Syncs a directory so that renames in it survive a power failure.
 pub(super) fn sync_dir(dir: &Path) -> Result<()> {
-    std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(io("sync", dir))
+    gantry_task::block_in_place(|| std::fs::File::open(dir).and_then(|dir| dir.sync_all()))
+        .map_err(io("sync", dir))
 }
 
 /// Mounts a volume according to its options `type`, `device` and `o`.

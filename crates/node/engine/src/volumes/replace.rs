@@ -248,7 +248,7 @@ impl VolumeCopy {
         drop(fs::remove_file(own.join(WAS_EMPTY_FILE)));
         let mark = own.join(RESTORE_FILE);
         fs::write(&mark, restore)
-            .and_then(|()| fs::File::open(&mark)?.sync_all())
+            .and_then(|()| gantry_task::block_in_place(|| fs::File::open(&mark)?.sync_all()))
             .map_err(io("write", &mark))?;
         local::sync_dir(&own).map(|()| aside)
     }
@@ -258,7 +258,9 @@ impl VolumeCopy {
 fn exchange(other: &Path, own: &Path) -> Result<()> {
     let (id, copy) = (own.join(ID_FILE), other.join(ID_FILE));
     if id.exists() {
-        fs::copy(&id, &copy).and_then(|_| fs::File::open(&copy)?.sync_all()).map_err(io("copy", &id))?;
+        fs::copy(&id, &copy)
+            .and_then(|_| gantry_task::block_in_place(|| fs::File::open(&copy)?.sync_all()))
+            .map_err(io("copy", &id))?;
     }
     local::sync_dir(other)?;
     rename(other, own, RenameFlags::EXCHANGE)?;

@@ -436,10 +436,18 @@ pub async fn leader_seen_by(machine: &Machine) -> Option<gantry_model::id::NodeI
 
 /// Promotes or demotes a node.
 pub async fn set_role(by: &Machine, node: &Machine, role: NodeRole) -> Result<(), gantry_cluster::Error> {
-    let object = by.cluster.node(node.id().as_str()).await?;
-    let mut spec = object.spec.clone();
-    spec.role = role;
-    by.cluster.update_node(node.id().as_str(), object.version, spec).await
+    let mut retries = 0..5;
+    loop {
+        let object = by.cluster.node(node.id().as_str()).await?;
+        let mut spec = object.spec.clone();
+        spec.role = role;
+        match by.cluster.update_node(node.id().as_str(), object.version, spec).await {
+            // The leader may still be carrying out an earlier change of the role.
+            Err(error)
+                if error.kind == gantry_cluster::ErrorKind::OutOfSequence && retries.next().is_some() => {}
+            updated => return updated,
+        }
+    }
 }
 
 /// Builds a replicated service spec.
