@@ -59,6 +59,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader waits for a reconnecting agent.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A client, and the leader that it talks to.
+type LeaderConnection = (RemoteManager, ControlClient<Channel>);
+
 /// A running manager. Clones are handles to the same manager.
 #[derive(Clone)]
 pub struct Manager {
@@ -93,6 +96,9 @@ pub struct Manager {
     /// Held while a node is given its name, by the hash of its hostname. A single lock would let only one
     /// node join at a time.
     naming: Arc<[Mutex<()>; 32]>,
+    /// The connection on which reads are confirmed with the leader. A write gets a new connection instead, so
+    /// that it can be retried if the leader is gone.
+    read_client: Arc<parking_lot::Mutex<Option<LeaderConnection>>>,
     events: tokio::sync::broadcast::Sender<events::ClusterEvent>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -138,6 +144,7 @@ impl Manager {
                 membership: Arc::default(),
                 dispatch_lock: Arc::default(),
                 naming: Arc::default(),
+                read_client: Arc::default(),
                 events: config.events,
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
@@ -277,11 +284,18 @@ impl Manager {
         if leader.node_id == *self.store.id() {
             return self.execute(request.clone()).await.map_err(ForwardError::Final);
         }
-        let mut client = self.control_of(&leader).map_err(ForwardError::Final)?;
+        let is_read = matches!(request, Request::Read);
+        let known = self.read_client.lock().clone().filter(|(other, _)| is_read && *other == leader);
+        let mut client =
+            known.map_or_else(|| self.control_of(&leader), |(_, it)| Ok(it)).map_err(ForwardError::Final)?;
         let data = serde_json::to_vec(request)
             .map_err(|e| ForwardError::Final(Error::from_cause("forward the request", &e)))?;
         let limit = request.timeout(self.timing.write_timeout);
-        match tokio::time::timeout(limit, client.execute(proto::Payload { data })).await {
+        let answer = tokio::time::timeout(limit, client.execute(proto::Payload { data })).await;
+        if is_read {
+            *self.read_client.lock() = matches!(answer, Ok(Ok(_))).then_some((leader, client));
+        }
+        match answer {
             Ok(Ok(reply)) => crate::json::from_slice(&reply.into_inner().data)
                 .map_err(|e| ForwardError::Final(Error::from_cause("decode the leader's response", &e))),
             Ok(Err(status)) => Err(ForwardError::from_status(&status)),
