@@ -44,7 +44,10 @@ fn up(site: &Fixture, text: &str) -> String {
 fn operations(site: &Fixture) {
     let (shop, other, root) = (member(site, "shop"), member(site, "other"), site.cli(1));
     let health = "{test: test -f /ready, interval: 100ms, start_period: 10m, start_interval: 100ms}";
-    let file = format!("{{name: shop, services: {{web: {{image: 'IMAGE', healthcheck: {health}}}}}}}");
+    let node = root.ok("node inspect --format {{.ID}} self");
+    let deploy = format!("{{placement: {{constraints: [node.id=={node}]}}}}");
+    let web = format!("{{image: 'IMAGE', healthcheck: {health}, deploy: {deploy}}}");
+    let file = format!("{{name: shop, services: {{web: {web}}}}}");
     let client = ChildGuard(vec![shop.spawn(&up(site, &file))]);
     let listed = |by: &Docker| by.ok("operation ls --format {{.Type}}/{{.Name}}={{.State}},{{.Progress}}");
     wait::until("the container runs", WAIT_TIMEOUT, || {
