@@ -356,7 +356,18 @@ pub(super) struct ResolvedImage {
 
 /// Generates a random container ID.
 pub(super) fn new_id() -> Result<ContainerId> {
-    random_bytes().map(ContainerId::from_random)
+    first_usable_id(random_bytes)
+}
+
+/// Skips IDs whose short form has only digits, as Docker does. The short form is the default hostname, and
+/// `gethostbyname` takes such a name for a malformed address.
+fn first_usable_id(mut random: impl FnMut() -> Result<[u8; 32]>) -> Result<ContainerId> {
+    loop {
+        let id = ContainerId::from_random(random()?);
+        if !id.short().bytes().all(|byte| byte.is_ascii_digit()) {
+            return Ok(id);
+        }
+    }
 }
 
 /// Returns whether `name` looks like an image ID rather than a reference.
@@ -404,6 +415,14 @@ pub(super) fn check(spec: &Spec) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_default_hostname_is_never_a_number() {
+        let mut numeric = [0xaa; 32];
+        numeric[..6].fill(0x09);
+        let mut random = [numeric, [0x1a; 32]].into_iter();
+        assert_eq!(first_usable_id(|| Ok(random.next().unwrap())).unwrap().short(), "1a1a1a1a1a1a");
+    }
 
     #[test]
     fn missing_images_are_named_with_their_tag() {
