@@ -5,6 +5,9 @@ use crate::string_enum::string_enum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The name of an operation of a type that has only one at a time, and of the resource that records it.
+pub const DEFAULT_NAME: &str = "default";
+
 string_enum! {
     /// The types of long operations.
     OperationType, "operation type":

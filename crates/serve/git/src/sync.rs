@@ -330,7 +330,7 @@ impl Sync<'_> {
         variables
             .insert("GANTRY_ENVIRONMENT".into(), if is_preview { "preview" } else { "production" }.into());
         Checkout {
-            origin: format!("{}@{}", spec.url, environment.commit.get(..12).unwrap_or_default()),
+            origin: format!("{}@{}", spec.url, environment.short_commit()),
             root: PathBuf::from("/").join(CHECKOUT),
             directory: spec.directory.clone(),
             variables,

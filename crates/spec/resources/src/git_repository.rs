@@ -161,6 +161,13 @@ pub struct Environment {
     pub log: String,
 }
 
+impl Environment {
+    /// Returns the first twelve digits of the latest commit.
+    pub fn short_commit(&self) -> &str {
+        self.commit.get(..12).unwrap_or(&self.commit)
+    }
+}
+
 /// The state of an environment's latest commit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

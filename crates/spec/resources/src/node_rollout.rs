@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The name of the only resource of this kind. Two rollouts at once could cost the cluster its quorum.
-pub const NAME: &str = "default";
+pub const NAME: &str = gantry_model::operation_status::DEFAULT_NAME;
 
 /// Defines the shell function `install_package FILE`, which installs gantry.deb or gantry.tar.gz as root. It
 /// does not start or restart a daemon from the archive.

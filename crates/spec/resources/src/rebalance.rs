@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use crate::node_rollout::NAME;
+/// The name of the only resource of this kind.
+pub const NAME: &str = gantry_model::operation_status::DEFAULT_NAME;
 
 /// A request to move tasks to less loaded nodes, one at a time. Removing it cancels the rebalance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

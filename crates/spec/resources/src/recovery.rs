@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The name of the only resource of this kind.
-pub const NAME: &str = "default";
+pub const NAME: &str = gantry_model::operation_status::DEFAULT_NAME;
 
 /// Exists from `gantry backup recover` until a user confirms that the old cluster is gone. Meanwhile the
 /// cluster changes nothing that the old one may still use.

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use gantry_endpoints::cluster::UploadPackage;
-use gantry_endpoints::resources::InspectOperation;
 use gantry_model::digest::Digest;
 use gantry_model::duration;
 use gantry_model::node::{Node, NodeState};
@@ -165,17 +164,14 @@ async fn report(follow: bool, context: &Context) -> Result<()> {
         return Ok(());
     };
     let r#type = OperationType::NodeRollout;
-    let OperationStatus { state, message, steps, .. } = if follow {
+    let OperationStatus { state, message, progress, .. } = if follow {
         operation::wait(r#type, NAME, context).await?
     } else {
-        let status = context
-            .client
-            .call(InspectOperation { operation_type: r#type.to_string(), name: NAME.into() })
-            .await?;
+        let status = context.client.call(operation::inspect(r#type, NAME)).await?;
         status.steps.iter().for_each(|it| table::line(&format!("{}: {}", it.name, it.message)));
         status
     };
-    let (name, done, total) = (spec.action.name(), steps.len(), spec.nodes.len());
+    let (name, done, total) = (spec.action.name(), progress.map_or(0, |it| it.current), spec.nodes.len());
     match state {
         OperationState::Succeeded => table::line(&format!("The {name} has finished.")),
         OperationState::Running if message.is_empty() => table::line(&format!("The {name} is running.")),

@@ -9,9 +9,8 @@ use clap::Subcommand;
 use gantry_deploy::report::Report;
 use gantry_endpoints::resources::{InspectOperation, ListOperations};
 use gantry_model::operation_status::{
-    OperationProgress, OperationState, OperationStatus, OperationType, ProgressUnit,
+    DEFAULT_NAME, OperationProgress, OperationState, OperationStatus, OperationType, ProgressUnit,
 };
-use gantry_resources::node_rollout::NAME;
 use std::time::Duration;
 
 /// How long the managers may be unavailable. The one that the client talks to may be rebooting.
@@ -32,7 +31,7 @@ pub enum Operation {
         /// Operation type (e.g. deployment)
         r#type: OperationType,
         /// Operation name, as shown by `gantry operation ls`
-        #[arg(default_value = NAME)]
+        #[arg(default_value = DEFAULT_NAME)]
         name: String,
     },
 }
@@ -45,10 +44,7 @@ impl Operation {
                 .print(&ListOptions { format: format.as_deref(), quiet: false }),
             Self::Wait { r#type, name } => {
                 // Unlike a watch, this fails at once if the daemon does not run.
-                context
-                    .client
-                    .call(InspectOperation { operation_type: r#type.to_string(), name: name.clone() })
-                    .await?;
+                context.client.call(inspect(r#type, &name)).await?;
                 let OperationStatus { state, message, .. } = wait(r#type, &name, context).await?;
                 let result =
                     format!("{type} {name}: {state}{}{message}", if message.is_empty() { "" } else { ": " });
@@ -60,6 +56,11 @@ impl Operation {
             }
         }
     }
+}
+
+/// Returns the request for the status of an operation.
+pub fn inspect(r#type: OperationType, name: &str) -> InspectOperation {
+    InspectOperation { operation_type: r#type.to_string(), name: name.to_owned() }
 }
 
 /// Shows the progress of an operation until it has ended, and returns its last status.
@@ -82,9 +83,8 @@ async fn follow(
     is_last: fn(OperationState) -> bool,
     context: &Context,
 ) -> Result<OperationStatus> {
-    let request = InspectOperation { operation_type: r#type.to_string(), name: name.to_owned() };
     let (mut watch, mut report) =
-        (Watch::new(&context.client, request.into(), MAX_OUTAGE), Report::new(context));
+        (Watch::new(&context.client, inspect(r#type, name).into(), MAX_OUTAGE), Report::new(context));
     let last = watch.find(|status: OperationStatus| {
         report.show(&status);
         is_last(status.state).then_some(status)
@@ -110,14 +110,13 @@ fn rows(operations: Vec<OperationStatus>) -> List {
         }
         unit => format!("{current}/{total} {unit}"),
     };
-    for OperationStatus { r#type, name, state, message, progress, steps } in operations {
-        let step = steps.into_iter().find(|it| !it.is_done).filter(|_| message.is_empty());
+    for OperationStatus { r#type, name, state, message, progress, .. } in operations {
         rows.push([
             ("Type", r#type.to_string()),
             ("Name", name),
             ("State", state.to_string()),
             ("Progress", progress.map(amount).unwrap_or_default()),
-            ("Message", step.map_or(message, |it| format!("{}: {}", it.name, it.message))),
+            ("Message", message),
         ]);
     }
     rows

@@ -9,7 +9,7 @@ use crate::table::{self, List};
 use crate::units;
 use clap::{Args, Subcommand};
 use gantry_endpoints::plans::{ControlPlan, ListPlans, ListServicePlans};
-use gantry_model::operation_status::{OperationState, OperationType};
+use gantry_model::operation_status::{OperationState, OperationStatus, OperationType};
 use gantry_model::plan::{PlanCommand, PlanState, PlanView, StepState};
 use gantry_model::time::Time;
 use jiff::Timestamp;
@@ -119,19 +119,26 @@ pub async fn follow(service: &str, name: &str, detach: bool, context: &Context) 
         return Ok(());
     }
     let last = operation::wait(OperationType::Plan, &format!("{service}/{name}"), context).await?;
-    let plan = fetch(service, name, context).await?.plan;
-    if !plan.warning.is_empty() {
-        eprintln!("WARNING: {}", plan.warning);
-    }
     if last.state != OperationState::Succeeded {
-        return Err(failure(service, &plan));
+        return Err(failure(service, &fetch(service, name, context).await?.plan, &last));
+    }
+    if !last.message.is_empty() {
+        eprintln!("WARNING: {}", last.message);
     }
     table::line(&format!("Plan {name} of service {service} is complete"));
     Ok(())
 }
 
-fn failure(service: &str, plan: &gantry_model::plan::Plan) -> Error {
-    let (name, mut text) = (&plan.name, format!("plan {} {}: {}", plan.name, plan.state, plan.message));
+/// Describes how a run has ended. `plan` may already be about the next run, so it gives only the advice.
+fn failure(service: &str, plan: &gantry_model::plan::Plan, last: &OperationStatus) -> Error {
+    let state = if last.state == OperationState::Cancelled { PlanState::Canceled } else { PlanState::Failed };
+    let (name, mut text) = (&plan.name, format!("plan {} {state}: {}", plan.name, last.message));
+    if plan.state != state {
+        return Error::Stream(text);
+    }
+    if !plan.warning.is_empty() {
+        eprintln!("WARNING: {}", plan.warning);
+    }
     if !plan.held.is_empty() {
         text += "\nThe replicas that the plan has stopped stay stopped.";
     }

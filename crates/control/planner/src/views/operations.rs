@@ -6,14 +6,14 @@ use crate::state::State;
 use crate::{find, plan_status};
 use gantry_model::node::NodeState;
 use gantry_model::operation_status::{
-    OperationState, OperationStatus, OperationStep, OperationType, ProgressUnit,
+    DEFAULT_NAME, OperationState, OperationStatus, OperationStep, OperationType, ProgressUnit,
 };
 use gantry_model::plan::{Plan, PlanState, StepState};
 use gantry_model::service::{Service, UpdateState};
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
 use gantry_resources::git_repository::{EnvironmentState, GitRepository};
-use gantry_resources::node_rollout::{NAME, NodeRollout};
+use gantry_resources::node_rollout::NodeRollout;
 use gantry_resources::rebalance::Rebalance;
 use gantry_resources::recovery::{DisasterRecovery, RecoveredService};
 use gantry_resources::removal::{Removal, WaitingFor};
@@ -24,6 +24,8 @@ use jiff::Timestamp;
 /// The object that an operation belongs to. Whoever may read it may see the operation.
 #[derive(Debug, Clone, Copy)]
 pub enum Subject<'s> {
+    /// The application that is being deployed, with all of its services.
+    Application(&'s str),
     /// The resource that records the operation.
     Resource(&'s RawResource),
     /// The service that records the operation.
@@ -39,14 +41,11 @@ pub type Found<'s> = (Subject<'s>, OperationStatus);
 pub fn find<'s>(state: &'s State, r#type: OperationType, name: &str, now: Timestamp) -> Option<Found<'s>> {
     let service = |reference| state.service(&find::service(state, reference).ok()?.id).map(AsRef::as_ref);
     match r#type {
-        OperationType::CaRotation => {
-            ca_rotation(state).filter(|_| name == NAME).map(|it| (Subject::Nodes, it))
-        }
-        OperationType::Deployment => of_resource::<Application>(state, name, |it| {
-            Some(with_progress(state, it, now).deployments.last()?.operation(name))
-        }),
-        OperationType::GitDeployment => of_resource(state, name, |it| Some(git_deployment(it))),
-        OperationType::NodeRollout => of_resource(state, name, |it| Some(node_rollout(state, it))),
+        OperationType::CaRotation if name != DEFAULT_NAME => None,
+        OperationType::CaRotation => Some((Subject::Nodes, ca_rotation(state)?)),
+        OperationType::Deployment => deployment(state, state.resources().get(name)?, now),
+        OperationType::GitDeployment => of_resource(state, name, git_deployment),
+        OperationType::NodeRollout => of_resource(state, name, |it| node_rollout(state, it)),
         OperationType::Plan => {
             let (reference, name) = name.split_once('/')?;
             let service = service(reference)?;
@@ -55,41 +54,39 @@ pub fn find<'s>(state: &'s State, r#type: OperationType, name: &str, now: Timest
                 plan(service, service.plans.iter().find(|it| it.name == name)?)?,
             ))
         }
-        OperationType::Rebalance => of_resource(state, name, |it| Some(rebalance(it))),
-        OperationType::Recovery => of_resource(state, name, |it| Some(recovery(it))),
-        OperationType::Removal => of_resource::<Removal>(state, name, |it| {
-            let progress = removal::progress(state, it);
-            let steps = progress.waiting.iter().map(WaitingFor::step).collect();
-            Some(OperationStatus { steps, ..OperationStatus::new(r#type, name, progress.state, "") })
-        }),
+        OperationType::Rebalance => of_resource(state, name, rebalance),
+        OperationType::Recovery => of_resource(state, name, recovery),
+        OperationType::Removal => of_resource(state, name, |it| removal(state, it)),
         OperationType::ServiceUpdate => {
             service(name).and_then(|it| Some((Subject::Service(it), update(it)?)))
         }
-        OperationType::VolumeMove => of_resource(state, name, |it| Some(volume_move(it))),
+        OperationType::VolumeMove => of_resource(state, name, volume_move),
     }
 }
 
-/// Returns the operations that have not ended, sorted by type and name. This reads all services and nodes.
+/// Returns the operations that have not ended, sorted by type and name. One without a message gets
+/// that of its first unfinished step. This reads all services and nodes.
 pub fn in_progress(state: &State, now: Timestamp) -> Vec<Found<'_>> {
-    let recorded = [
-        (OperationType::Deployment, Application::KIND),
-        (OperationType::GitDeployment, GitRepository::KIND),
-        (OperationType::NodeRollout, NodeRollout::KIND),
-        (OperationType::Rebalance, Rebalance::KIND),
-        (OperationType::Recovery, DisasterRecovery::KIND),
-        (OperationType::Removal, Removal::KIND),
-        (OperationType::VolumeMove, VolumeMove::KIND),
-    ];
-    let names = recorded.into_iter().flat_map(|(r#type, kind)| {
-        state.resources().of_kind(kind).iter().map(move |it| (r#type, it.raw.metadata.name.as_str()))
-    });
-    let named = names.chain([(OperationType::CaRotation, NAME)]);
+    let deploying = state.resources().all::<Application>().filter(|it| it.status.running().is_some());
     let of_services = state.persistent_services().flat_map(|service| {
         let plans = service.plans.iter().filter_map(|it| plan(service, it));
         plans.chain(update(service)).map(|status| (Subject::Service(service), status))
     });
-    let all = named.filter_map(|(r#type, name)| find(state, r#type, name, now)).chain(of_services);
+    let all = deploying
+        .filter_map(|it| deployment(state, it, now))
+        .chain(ca_rotation(state).map(|it| (Subject::Nodes, it)))
+        .chain(of_kind(state, git_deployment))
+        .chain(of_kind(state, |it| node_rollout(state, it)))
+        .chain(of_kind(state, rebalance))
+        .chain(of_kind(state, recovery))
+        .chain(of_kind(state, |it| removal(state, it)))
+        .chain(of_kind(state, volume_move))
+        .chain(of_services);
     let mut all = Vec::from_iter(all.filter(|(_, status)| !status.state.has_ended()));
+    for (_, status) in all.iter_mut().filter(|(_, status)| status.message.is_empty()) {
+        let step = status.steps.iter().find(|it| !it.is_done);
+        status.message = step.map(|it| with_reason(&it.name, &it.message)).unwrap_or_default();
+    }
     all.sort_by(|(_, a), (_, b)| (a.r#type, &a.name).cmp(&(b.r#type, &b.name)));
     all
 }
@@ -97,10 +94,16 @@ pub fn in_progress(state: &State, now: Timestamp) -> Vec<Found<'_>> {
 fn of_resource<'s, R: Resource>(
     state: &'s State,
     name: &str,
-    describe: impl FnOnce(Typed<'s, R>) -> Option<OperationStatus>,
+    describe: impl FnOnce(Typed<'s, R>) -> OperationStatus,
 ) -> Option<Found<'s>> {
-    let resource = state.resources().get::<R>(name)?;
-    Some((Subject::Resource(resource.raw), describe(resource)?))
+    state.resources().get(name).map(|it| (Subject::Resource(it.raw), describe(it)))
+}
+
+fn of_kind<'s, R: Resource>(
+    state: &'s State,
+    describe: impl Fn(Typed<'s, R>) -> OperationStatus,
+) -> impl Iterator<Item = Found<'s>> {
+    state.resources().all().map(move |it| (Subject::Resource(it.raw), describe(it)))
 }
 
 /// Joins a step and what it waits for, if anything.
@@ -112,7 +115,8 @@ fn ca_rotation(state: &State) -> Option<OperationStatus> {
     let cluster = &state.cluster()?.cluster;
     let pending =
         Vec::from_iter(state.nodes().iter().filter(|it| it.description.tls_info != cluster.tls_info));
-    let status = |state, message| OperationStatus::new(OperationType::CaRotation, NAME, state, message);
+    let status =
+        |state, message| OperationStatus::new(OperationType::CaRotation, DEFAULT_NAME, state, message);
     // A node that has joined but never reported has no CA to give up.
     if !cluster.root_rotation_in_progress
         && pending.iter().all(|it| it.description.tls_info.trust_root.is_empty())
@@ -136,10 +140,16 @@ fn ca_rotation(state: &State) -> Option<OperationStatus> {
     ))
 }
 
+fn deployment<'s>(state: &State, application: Typed<'s, Application>, now: Timestamp) -> Option<Found<'s>> {
+    let name = &application.metadata.name;
+    let status = with_progress(state, application, now).deployments.last()?.operation(name);
+    Some((Subject::Application(name), status))
+}
+
 fn git_deployment(Typed { metadata, spec, status, .. }: Typed<'_, GitRepository>) -> OperationStatus {
     let is_current = status.observed_spec == spec.digest();
     let branch = status.environments.iter().find(|it| is_current && it.application == metadata.name);
-    let (state, message) = match branch.map(|it| (it.state, it.commit.get(..12).unwrap_or(&it.commit))) {
+    let (state, message) = match branch.map(|it| (it.state, it.short_commit())) {
         Some((EnvironmentState::Deployed, _)) => (OperationState::Succeeded, String::new()),
         Some((EnvironmentState::Failed, commit)) => {
             (OperationState::Failed, format!("failed to deploy commit {commit}"))
@@ -155,7 +165,8 @@ fn git_deployment(Typed { metadata, spec, status, .. }: Typed<'_, GitRepository>
 
 fn node_rollout(state: &State, Typed { spec, status, .. }: Typed<'_, NodeRollout>) -> OperationStatus {
     let done = |id| OperationStep::new(format!("node {}", state.hostname(id)), "done", true);
-    let operation = OperationStatus::new(OperationType::NodeRollout, NAME, status.state, &status.message);
+    let operation =
+        OperationStatus::new(OperationType::NodeRollout, DEFAULT_NAME, status.state, &status.message);
     OperationStatus { steps: status.done.iter().map(done).collect(), ..operation }.with_progress(
         status.done.len() as u64,
         spec.nodes.len() as u64,
@@ -182,7 +193,7 @@ fn plan(service: &Service, plan: &Plan) -> Option<OperationStatus> {
 }
 
 fn rebalance(Typed { spec, status, .. }: Typed<'_, Rebalance>) -> OperationStatus {
-    OperationStatus::new(OperationType::Rebalance, NAME, status.state, &status.message).with_progress(
+    OperationStatus::new(OperationType::Rebalance, DEFAULT_NAME, status.state, &status.message).with_progress(
         status.services_done as u64,
         spec.services.len() as u64,
         ProgressUnit::Services,
@@ -200,6 +211,12 @@ fn recovery(Typed { metadata, status, .. }: Typed<'_, DisasterRecovery>) -> Oper
     };
     OperationStatus::new(OperationType::Recovery, &metadata.name, state, message)
         .with_steps(status.services.iter().map(step).collect(), ProgressUnit::Services)
+}
+
+fn removal(state: &State, resource: Typed<'_, Removal>) -> OperationStatus {
+    let (name, progress) = (&resource.metadata.name, removal::progress(state, resource));
+    let steps = progress.waiting.iter().map(WaitingFor::step).collect();
+    OperationStatus { steps, ..OperationStatus::new(OperationType::Removal, name, progress.state, "") }
 }
 
 fn update(service: &Service) -> Option<OperationStatus> {

@@ -41,10 +41,7 @@ async fn inspect(
 
 fn visible(principal: &Principal, state: &State, (subject, status): Found<'_>) -> Option<OperationStatus> {
     let is_visible = match subject {
-        // Its steps name all of the application's services.
-        _ if status.r#type == OperationType::Deployment => {
-            admission::application::may_read(principal, state, &status.name)
-        }
+        Subject::Application(name) => admission::application::may_read(principal, state, name),
         Subject::Resource(it) => {
             kinds::find(&it.kind).is_ok_and(|kind| sees_resource(principal, kind, &it.metadata))
         }

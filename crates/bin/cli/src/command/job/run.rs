@@ -105,12 +105,17 @@ async fn followers(run: &Run, context: &Context) -> Result<Vec<Run>> {
 /// Waits for a run to finish, printing the reason for any delay.
 pub async fn ended(run: &Run, context: &Context) -> Result<Run> {
     let mut watch = context.client.watch(InspectJobRun { id: run.job.clone(), run: run.number.to_string() });
-    let (mut now, mut said) = (watch.next().await?, String::new());
+    let (mut now, mut said): (Run, _) = (watch.next().await?, String::new());
+    let mut since = tokio::time::Instant::now();
     while !now.state.has_ended() {
         let is_new = !now.reason.is_empty() && now.reason != said && now.state != RunState::Stopping;
         tokio::select! {
-            next = watch.next() => now = next?,
-            () = tokio::time::sleep(REASON_DELAY), if is_new => {
+            next = watch.next() => {
+                if std::mem::replace(&mut now, next?).reason != now.reason {
+                    since = tokio::time::Instant::now();
+                }
+            }
+            () = tokio::time::sleep_until(since + REASON_DELAY), if is_new => {
                 eprintln!("{}: run {}: {}", now.job, now.number, now.reason);
                 said.clone_from(&now.reason);
             }

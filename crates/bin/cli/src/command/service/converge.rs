@@ -68,8 +68,13 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
     let query = Query::new().filters(&[format!("service={}", service.text("ID"))])?;
     let mut task_lists = context.client.watch_json(Call::get("/tasks").query(query));
     let mut tasks: Vec<Value> = task_lists.next().await?;
+    let (mut up, mut up_at) = (usable_nodes(&service, context).await?, Instant::now());
     loop {
-        let progress = read(&service, &tasks, context).await?;
+        // The tasks of a global service change far more often than its nodes.
+        if up_at.elapsed() >= TICK {
+            (up, up_at) = (usable_nodes(&service, context).await?, Instant::now());
+        }
+        let progress = progress(&service, &tasks, &up);
         let mut next_tick = TICK;
         view.show(&progress);
         if awaits_promotion(&service) {
@@ -178,17 +183,18 @@ impl Update {
     }
 }
 
-async fn read(service: &Value, tasks: &[Value], context: &Context) -> Result<Progress> {
-    let mode = service.at("Spec.Mode");
-    let global = !mode.at("Global").is_null() || !mode.at("GlobalJob").is_null();
-    let up: Vec<String> = if global {
-        let nodes: Value = context.client.get("/nodes").await?;
-        let usable = |n: &&Value| n.text("Status.State") == "ready" && availability(n) == "Active";
-        nodes.list("").iter().filter(usable).map(|n| n.text("ID").to_owned()).collect()
-    } else {
-        Vec::new()
-    };
-    Ok(progress(service, tasks, &up))
+/// Returns the IDs of the nodes that can run a task of a global service, or none for other services.
+async fn usable_nodes(service: &Value, context: &Context) -> Result<Vec<String>> {
+    if !is_global(service) {
+        return Ok(Vec::new());
+    }
+    let nodes: Value = context.client.get("/nodes").await?;
+    let usable = |n: &&Value| n.text("Status.State") == "ready" && availability(n) == "Active";
+    Ok(nodes.list("").iter().filter(usable).map(|n| n.text("ID").to_owned()).collect())
+}
+
+fn is_global(service: &Value) -> bool {
+    !service.at("Spec.Mode.Global").is_null() || !service.at("Spec.Mode.GlobalJob").is_null()
 }
 
 /// Returns whether a task matches its service's current spec. A task matches if it has the same spec version
@@ -201,7 +207,7 @@ pub fn is_current(task: &Value, service: &Value) -> bool {
 
 fn progress(service: &Value, tasks: &[Value], up: &[String]) -> Progress {
     let mode = service.at("Spec.Mode");
-    let global = !mode.at("Global").is_null() || !mode.at("GlobalJob").is_null();
+    let global = is_global(service);
     let job = !mode.at("ReplicatedJob").is_null() || !mode.at("GlobalJob").is_null();
     let current = |task: &Value| is_current(task, service);
     let mut newest: BTreeMap<String, &Value> = BTreeMap::new();

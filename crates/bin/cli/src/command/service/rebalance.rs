@@ -11,7 +11,7 @@ use gantry_model::duration;
 use gantry_model::operation_status::OperationState;
 use gantry_model::operation_status::OperationType;
 use gantry_model::service::Service;
-use gantry_resources::rebalance::{NAME, Rebalance};
+use gantry_resources::rebalance::{NAME, Rebalance, RebalanceStatus};
 use std::time::Duration;
 
 /// Arguments of `gantry service rebalance`.
@@ -65,9 +65,13 @@ async fn follow(context: &Context) -> Result<()> {
     if last.state != OperationState::Succeeded {
         return Err(Error::Stream(last.message));
     }
-    if let Some((_, status)) = resource::get::<Rebalance>(NAME, context).await? {
-        status.skipped.iter().for_each(|(name, reason)| table::line(&format!("skipped {name}: {reason}")));
-        table::line(&format!("Moved {} {}.", status.moved, if status.moved == 1 { "task" } else { "tasks" }));
+    match resource::get::<Rebalance>(NAME, context).await?.filter(|(_, status)| status.state == last.state) {
+        Some((_, RebalanceStatus { skipped, moved, .. })) => {
+            skipped.iter().for_each(|(name, reason)| table::line(&format!("skipped {name}: {reason}")));
+            table::line(&format!("Moved {moved} {}.", if moved == 1 { "task" } else { "tasks" }));
+        }
+        // Another client has removed the result, or has begun the next rebalance.
+        None => table::line("The rebalance has finished."),
     }
     Ok(())
 }

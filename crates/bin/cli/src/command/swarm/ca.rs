@@ -6,9 +6,8 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::table;
 use clap::Args;
-use gantry_model::operation_status::OperationType;
+use gantry_model::operation_status::{DEFAULT_NAME, OperationType};
 use gantry_model::swarm::Cluster;
-use gantry_resources::node_rollout::NAME;
 
 /// Arguments of `gantry swarm ca`.
 #[derive(Debug, Args)]
@@ -34,7 +33,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         if arguments.detach {
             return Ok(());
         }
-        operation::wait(OperationType::CaRotation, NAME, &context.quiet(arguments.quiet)).await?;
+        operation::wait(OperationType::CaRotation, DEFAULT_NAME, &context.quiet(arguments.quiet)).await?;
         cluster = context.client.get("/swarm").await?;
     }
     table::line(cluster.tls_info.trust_root.trim_end());

@@ -73,16 +73,13 @@ function Operations() {
   if (!all?.length) return null;
   return (
     <Card title="In progress">
-      {all.map(({ Type, Name, State: state, Message, Progress, Steps }) => {
-        const step = Steps.find((step) => !step.IsDone);
-        return (
-          <p key={`${Type} ${Name}`}>
-            <State state={state} as={state === "blocked" ? "bad" : "busy"} /> <strong>{Type.replaceAll("-", " ")} {Name !== "default" && Name}</strong>{" "}
-            {Progress && <progress value={Progress.Current} max={Progress.Total} aria-label={`Progress of ${Type} ${Name}`} />}{" "}
-            <span class="quiet">{Message || (step && `${step.Name}: ${step.Message}`)}</span>
-          </p>
-        );
-      })}
+      {all.map(({ Type, Name, State: state, Message, Progress }) => (
+        <p key={`${Type} ${Name}`}>
+          <State state={state} as={state === "blocked" ? "bad" : "busy"} /> <strong>{Type.replaceAll("-", " ")} {Name !== "default" && Name}</strong>{" "}
+          {Progress && <progress value={Progress.Current} max={Progress.Total} aria-label={`Progress of ${Type} ${Name}`} />}{" "}
+          <span class="quiet">{Message}</span>
+        </p>
+      ))}
     </Card>
   );
 }
