@@ -38,6 +38,9 @@ use crate::{
 
 /// The values of CRIU's `--network-lock`, in the order of `criu_network_lock_method`, which starts at 1.
 pub const NETWORK_LOCKS: [&str; 3] = ["iptables", "nftables", "skip"];
+/// Makes CRIU leave the packet filter alone, for callers that block the traffic themselves. CRIU's own rules
+/// would outlast an interrupted dump or restore, and keep the container unreachable. Needs CRIU 3.19.
+pub const NO_NETWORK_LOCK: [&str; 2] = ["--network-lock", "skip"];
 
 /// Options shared by checkpoint and restore, matching runc's options of the same names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

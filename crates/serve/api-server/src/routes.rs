@@ -96,7 +96,8 @@ pub fn router(daemon: Arc<Daemon>, stop: CancellationToken) -> Router {
         .with_state(daemon)
 }
 
-fn table() -> Routes {
+/// The routes whose handlers may read much of the cluster state.
+fn cluster_routes() -> Routes {
     Routes::default()
         .merge(applications::routes())
         .merge(swarm::routes())
@@ -118,7 +119,13 @@ fn table() -> Routes {
         .merge(auth::routes())
         .merge(secrets::routes())
         .merge(configs::routes())
+        .merge(networks::routes())
+        .merge(volumes::routes())
         .route("/metrics", get(metrics))
+}
+
+fn table() -> Routes {
+    cluster_routes()
         .blocking()
         .merge(system::routes())
         .merge(containers::routes())
@@ -126,8 +133,6 @@ fn table() -> Routes {
         .merge(host_actions::routes())
         .merge(images::routes())
         .merge(build::routes())
-        .merge(networks::routes())
-        .merge(volumes::routes())
         .merge(plugins::routes())
         .merge(store::routes())
         .merge(migration::routes())

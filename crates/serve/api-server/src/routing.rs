@@ -64,7 +64,7 @@ impl Routes {
         Self { router: self.router.route(operation.path, methods), ..self }
     }
 
-    /// Runs the handlers that were added so far off the async threads. This is for handlers that read the
+    /// Runs these handlers off the async threads. This is for handlers that read the
     /// cluster state, which takes long in a large cluster, and must not delay the nodes' heartbeats.
     pub fn blocking(self) -> Self {
         Self { router: self.router.route_layer(axum::middleware::from_fn(run_blocking)), ..self }

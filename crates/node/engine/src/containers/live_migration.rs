@@ -23,6 +23,7 @@ use gantry_linux::process::output_within;
 use gantry_linux::root::Root;
 use gantry_model::container::{ContainerStatus, IpcMode, MountSource, NetworkMode, PidMode};
 use gantry_model::id::ContainerId;
+use gantry_runtime::criu::NO_NETWORK_LOCK;
 use gantry_runtime::monitor::{MonitorConfig, Restore, RuntimeChoice};
 use jiff::Timestamp;
 use std::fs::{DirBuilder, File};
@@ -44,9 +45,6 @@ const CRIU_IMAGES_DIR: &str = "move";
 const LAYER_ARCHIVE: &str = "layer.tar";
 /// The nftables table that drops all traffic in a held container's network namespace.
 const HOLD_TABLE: &str = "gantry-held";
-/// Makes CRIU leave the packet filter alone. Its own rules would outlast a dump or a restore that is
-/// interrupted, and keep the container unreachable. Needs CRIU 3.19.
-const NO_NETWORK_LOCK: [&str; 2] = ["--network-lock", "skip"];
 /// The mark of the packets with which CRIU restores half-closed connections (`SOCCR_MARK`).
 const CRIU_MARK: u32 = 0xC114;
 const CRIU_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,9 +65,10 @@ impl Containers {
         if self.is_held(&container.id) {
             return Err(refused("move", &container, "it is already being migrated"));
         }
-        self.check_processes("move", &container)?;
         let (criu, upper) = (self.context.config.criu.clone(), container.record().rootfs.upper.clone());
+        let this = self.clone();
         blocking("checking criu", move || {
+            this.check_processes("move", &container)?;
             check_disk_space(&upper)?;
             let mut command = Command::new(&criu);
             command.arg("check").args(NO_NETWORK_LOCK).stdin(Stdio::null());
@@ -79,7 +78,7 @@ impl Containers {
         .await
     }
 
-    /// Fails unless CRIU can take control of each of the container's processes.
+    /// Fails unless CRIU can take control of each of the container's processes. Blocking.
     pub(super) fn check_processes(&self, operation: &'static str, container: &Container) -> Result<()> {
         let processes = devices::cgroup(&self.cgroup_of(container))?.processes();
         let status = |pid| std::fs::read_to_string(format!("/proc/{pid}/status")).ok();
@@ -140,7 +139,8 @@ impl Containers {
                     "the container is paused, has exited, or is already being migrated",
                 ));
             }
-            this.check_processes("move", &container)?;
+            let (checker, checked) = (this.clone(), Arc::clone(&container));
+            blocking("checking a container", move || checker.check_processes("move", &checked)).await?;
             let departed = this.depart_locked(&container, &name, limit).await;
             if departed.is_err() {
                 // If resuming also fails, it is retried at the deadline.

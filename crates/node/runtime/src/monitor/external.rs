@@ -93,8 +93,8 @@ impl External {
                 command.arg("--bundle").arg(bundle);
                 if let Some(restore) = &self.restore {
                     // The engine blocks the container's traffic itself.
-                    command.args(["--detach", "--tcp-established", "--file-locks", "--network-lock", "skip"]);
-                    command.arg("--image-path");
+                    command.args(["--detach", "--tcp-established", "--file-locks"]);
+                    command.args(crate::criu::NO_NETWORK_LOCK).arg("--image-path");
                     command.arg(&restore.images);
                 }
             },
