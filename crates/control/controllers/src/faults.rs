@@ -5,10 +5,9 @@
 mod observer;
 
 use gantry_cluster::controller::{Controller, Step, Term, Watched};
-use gantry_executor::faults::FaultAgent;
 use gantry_executor::faults::injections::append_record;
-use gantry_executor::faults::mark_stopped;
 use gantry_executor::faults::nodes::{NodeRequest, query};
+use gantry_executor::faults::{FaultAgent, mark_stopped};
 use gantry_model::fault::{
     EXEMPT_LABEL, FaultEvent, InjectionRequest, NodeInventory, RequestCounts, SchedulePhase,
 };

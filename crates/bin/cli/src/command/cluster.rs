@@ -2,8 +2,7 @@
 
 use crate::client::Call;
 use crate::command::node::update::bound_services;
-use crate::command::operation;
-use crate::command::resource;
+use crate::command::{operation, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;

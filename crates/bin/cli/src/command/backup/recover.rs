@@ -1,9 +1,8 @@
 //! `gantry backup recover` and `gantry backup confirm --recovery`
 
 use super::{ago, read_password, s3_variables};
-use crate::command::prompt;
 use crate::command::swarm::restore::Addresses;
-use crate::command::{operation, resource};
+use crate::command::{operation, prompt, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;

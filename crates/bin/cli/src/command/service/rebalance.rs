@@ -1,15 +1,13 @@
 //! `gantry service rebalance`
 
 use crate::client::segment;
-use crate::command::operation;
-use crate::command::{cluster, resource};
+use crate::command::{cluster, operation, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
 use gantry_model::duration;
-use gantry_model::operation_status::OperationState;
-use gantry_model::operation_status::OperationType;
+use gantry_model::operation_status::{OperationState, OperationType};
 use gantry_model::service::Service;
 use gantry_resources::rebalance::{NAME, Rebalance, RebalanceStatus};
 use std::time::Duration;
