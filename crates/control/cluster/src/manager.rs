@@ -127,7 +127,11 @@ impl Manager {
             let id = config.credentials.current().identity.subject.node_id.clone();
             let (dialer, timing) = (config.dialer.clone(), config.timing.clone());
             let store = Store::open(&config.store_dir, id, dialer, timing).await?;
-            let (reports, writer) = Reports::new(store.clone());
+            let reported_to = store.clone();
+            let (reports, writer) = Reports::new(Arc::new(move |changes| {
+                let store = reported_to.clone();
+                Box::pin(async move { store.propose(changes).await.map(drop) })
+            }));
             let manager = Self {
                 store,
                 reports,

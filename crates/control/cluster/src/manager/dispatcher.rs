@@ -109,6 +109,20 @@ impl Manager {
         id: &NodeId,
         change: impl Fn(&mut Node) -> bool,
     ) -> Result<(), ProposeError> {
+        self.write_node(id, change, |changes| async { self.store.propose(changes).await.map(drop) }).await
+    }
+
+    /// Like [`Self::change_node`], for what many nodes may report at once.
+    async fn report_node(&self, id: &NodeId, change: impl Fn(&mut Node) -> bool) -> Result<(), Status> {
+        self.write_node(id, change, |changes| self.reports.write(changes)).await.map_err(|e| self.refused(e))
+    }
+
+    async fn write_node<F: Future<Output = Result<(), ProposeError>>>(
+        &self,
+        id: &NodeId,
+        change: impl Fn(&mut Node) -> bool,
+        write: impl Fn(Vec<Change>) -> F,
+    ) -> Result<(), ProposeError> {
         let mut result = Ok(());
         for _ in 0..MAX_ATTEMPTS {
             let Some(node) = self.store.read().node(id).cloned() else { return Ok(()) };
@@ -116,7 +130,7 @@ impl Manager {
             if !change(&mut node) {
                 return Ok(());
             }
-            result = self.store.propose(vec![Change::replace(Object::Node(Box::new(node)))]).await.map(drop);
+            result = write(vec![Change::replace(Object::Node(Box::new(node)))]).await;
             if !matches!(result, Err(ProposeError::Refused(_))) {
                 break;
             }
@@ -155,7 +169,7 @@ impl Manager {
             true => None,
             false => Some(self.naming[usize::from(hash.to_le_bytes()[0]) % self.naming.len()].lock().await),
         };
-        self.change_node(&subject.node_id, |node| {
+        self.report_node(&subject.node_id, |node| {
             let hostname = node_name::choose(&self.store.read(), node, &description.hostname);
             let reported_hostname =
                 Some(description.hostname.clone()).filter(|it| *it != hostname).unwrap_or_default();
@@ -172,7 +186,6 @@ impl Manager {
             !same
         })
         .await
-        .map_err(|e| self.refused(e))
     }
 
     /// Returns the node with the given ID. Fails if this manager is not the leader or if the node is not in
@@ -521,7 +534,7 @@ impl Dispatcher for DispatcherService {
             (node.volumes, node.volume_sizes, node.claims) = new.clone();
             old != new
         };
-        self.manager.change_node(&subject.node_id, change).await.map_err(|e| self.manager.refused(e))?;
+        self.manager.report_node(&subject.node_id, change).await?;
         Ok(Response::new(Empty {}))
     }
 

@@ -102,8 +102,8 @@ impl Identity for IdentityService {
         let reply = self.sign(&record, &request.csr_pem, &id, role)?;
         self.manager.sessions.expect(&id);
         let change = Change::create(Object::Node(Box::new(new_node(id.clone(), role, availability))));
-        match self.manager.store.propose(vec![change]).await {
-            Ok(_) => {
+        match self.manager.reports.write(vec![change]).await {
+            Ok(()) => {
                 tracing::info!(node = %id, role = role.as_str(), "a node joined");
                 Ok(Response::new(reply))
             }

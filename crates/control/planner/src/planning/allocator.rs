@@ -21,7 +21,6 @@ use gantry_model::node::Node;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{NetworkAttachmentConfig, PublishMode, Service, ServiceSpec};
 use gantry_model::task::{Task, TaskState};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Returns whether `target` names a node-local network. These are `host`, `none`, `bridge` and names of the
@@ -47,8 +46,9 @@ pub fn number_nodes(draft: &mut Draft<'_>) {
         return;
     }
     new.sort_unstable();
-    let used: BTreeSet<u16> = draft.state.nodes().iter().map(|node| node.index).collect();
-    let free = (1..=u16::MAX).filter(|index| !used.contains(index));
+    let mut is_used = vec![false; 1 << u16::BITS];
+    draft.state.nodes().iter().for_each(|node| is_used[usize::from(node.index)] = true);
+    let free = (1..=u16::MAX).filter(|index| !is_used[usize::from(*index)]);
     for (id, index) in new.into_iter().zip(free) {
         if let Some(node) = draft.state.node(&id).cloned() {
             draft.put_node(Node { index, ..node.as_ref().clone() });
