@@ -7,9 +7,11 @@ use gantry_planner::assignment::SharedState;
 use std::collections::VecDeque;
 use std::io;
 
-/// The log keeps this many bytes of deltas, or as many as its snapshot has. A node that is further behind
-/// gets the snapshot, which is then the cheaper way.
+/// The log keeps at least this many bytes of deltas. A node that is further behind gets the snapshot.
 const MIN_RETAINED_BYTES: usize = 256 << 10;
+/// It also keeps this many times the size of its last snapshot. If the state is growing, the next snapshot
+/// has that size plus most of the deltas, so it is cheaper than they are only for a node that is far behind.
+const RETAINED_SNAPSHOTS: usize = 4;
 /// zstd's fastest regular level. JSON with many similar objects shrinks to a fifth even so.
 const COMPRESSION_LEVEL: i32 = 1;
 
@@ -46,7 +48,8 @@ impl SharedLog {
     }
 
     fn push(&mut self, delta: Bytes) {
-        let retained = self.snapshot.as_ref().map_or(0, |(_, bytes)| bytes.len()).max(MIN_RETAINED_BYTES);
+        let snapshot_bytes = self.snapshot.as_ref().map_or(0, |(_, bytes)| bytes.len());
+        let retained = (snapshot_bytes * RETAINED_SNAPSHOTS).max(MIN_RETAINED_BYTES);
         while self.delta_bytes > retained
             && let Some(oldest) = self.deltas.pop_front()
         {

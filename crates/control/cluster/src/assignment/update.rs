@@ -10,8 +10,8 @@ use gantry_planner::Assignment;
 use std::collections::VecDeque;
 use std::io;
 
-/// The most bytes of an update in one message.
-const MAX_PIECE_BYTES: usize = 8 << 10;
+/// The most bytes of an update in one message, which then fits into one HTTP/2 frame and one TLS record.
+const MAX_PIECE_BYTES: usize = 15 << 10;
 
 /// The encoded changes that bring a node's assignment to one state of the store.
 #[derive(Debug, Default)]
@@ -126,13 +126,13 @@ mod tests {
         let name = |it: u32| gantry_model::digest::Digest::from_content(&it.to_le_bytes()).hex();
         let task = |it| {
             Task {
-                id: TaskId::parse(&format!("t{it:03}")).unwrap(),
+                id: TaskId::parse(&format!("t{it:04}")).unwrap(),
                 service_name: name(it),
                 ..Task::default()
             }
             .into()
         };
-        let mut assignment = Assignment { tasks: (0..800).map(task).collect(), ..Assignment::default() };
+        let mut assignment = Assignment { tasks: (0..1600).map(task).collect(), ..Assignment::default() };
         assignment.shared.mesh.vni = 4096;
         let own = shared_log::encode(&OwnChange::between(&Assignment::default(), &assignment)).unwrap();
         let shared = shared_log::SharedLog::default().read(&assignment.shared, None).unwrap().1.into();
