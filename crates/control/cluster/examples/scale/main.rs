@@ -39,6 +39,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1800);
 const IDLE_DURATION: Duration = Duration::from_secs(10);
 /// How many applications are added one by one after the others run.
 const LATER_APPLICATIONS: u32 = 5;
+/// How often a daemon that has clients returns free memory to the kernel.
+const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 const WRITE_DURATION: Duration = Duration::from_secs(5);
 
 #[tokio::main]
@@ -115,6 +117,12 @@ async fn lead(agents: u32, applications: u32, tasks: u32, store: &str) -> Outcom
     let cluster = &leader.cluster;
     cluster.controllers().register(|_| DeploymentController::default());
     tokio::spawn(evaluate_alerts(cluster.clone()));
+    std::thread::spawn(|| {
+        loop {
+            std::thread::sleep(TRIM_INTERVAL);
+            gantry_linux::process::trim_heap();
+        }
+    });
     let mut spec = SwarmSpec { name: "default".into(), ..SwarmSpec::default() };
     spec.dispatcher.heartbeat_period = HEARTBEAT_INTERVAL.as_nanos().try_into()?;
     let (listen_addr, advertise_addr) = (leader.addr.clone(), leader.addr.clone());
@@ -204,7 +212,7 @@ async fn run_applications(cluster: &Cluster, count: u32, each: u32) -> Outcome<u
     let step = Step::begin()?;
     let has_ended = |state: &State, number| status(state, &format!("app{number}")).running().is_none();
     until(cluster, |state| (0..count).all(|number| has_ended(state, number))).await?;
-    cluster.settle().await?;
+    settle(cluster).await?;
     step.end("after that, until the deployments have ended and the nodes have the routes")?;
     for name in (count..count + LATER_APPLICATIONS).map(|number| format!("app{number}")) {
         let step = Step::begin()?;
@@ -219,6 +227,17 @@ async fn run_applications(cluster: &Cluster, count: u32, each: u32) -> Outcome<u
         cluster.settle().await?;
     }
     Ok((count + LATER_APPLICATIONS) * each)
+}
+
+/// Waits until all nodes have the current routes. [`Cluster::settle`] gives up after five seconds.
+async fn settle(cluster: &Cluster) -> Outcome {
+    let begun = Instant::now();
+    while begun.elapsed() < STEP_TIMEOUT {
+        if let Ok(settled) = tokio::time::timeout(Duration::from_millis(4900), cluster.settle()).await {
+            return Ok(settled?);
+        }
+    }
+    Err("the nodes have not got the routes".into())
 }
 
 async fn update(cluster: &Cluster) -> Outcome {
