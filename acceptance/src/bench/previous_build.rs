@@ -1,12 +1,17 @@
-//! Compares container lifecycle and exec latency with the older `gantry` binary at `GANTRY_BEFORE`.
+//! Compares container lifecycle, exec, a large pull and idle memory with the `gantry` at `GANTRY_BEFORE`.
 
 use super::baseline::{MockDaemon, StartMode};
 use super::engine::import;
+use super::images::{expect, of_this_machine};
+use super::memory::{MemoryKind, processes_with, sum};
 use super::{api, median_ms, table, timed};
 use crate::docker::Docker;
 use crate::image;
 use crate::nodes::{Nodes, Setup};
 use serde_json::{Value, json};
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
 use std::time::Duration;
 
 const ROUNDS: usize = 20;
@@ -14,6 +19,13 @@ const ROUNDS: usize = 20;
 const BATCH_SIZE: usize = 10;
 /// Time allowed for background work to finish before switching builds.
 const SETTLE_DELAY: Duration = Duration::from_millis(100);
+
+const PULL_ROUNDS: usize = 3;
+/// The large layer has at most this many files, in this many copies of a selection from the host.
+const LARGE_FILES: usize = 120_000;
+const COPIES: usize = 10;
+/// Time allowed for the files of a removed image to be deleted.
+const REMOVAL_DELAY: Duration = Duration::from_secs(8);
 
 type Case = (&'static str, fn(&Docker) -> Result<(), String>);
 
@@ -29,8 +41,7 @@ const CASES: [Case; 4] = [
 
 /// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
-    let before = std::env::var_os("GANTRY_BEFORE").ok_or("GANTRY_BEFORE must name the older gantry")?;
-    let sides = [Setup::new(1).run_by(before.into()).up(), Nodes::up(1)];
+    let sides = sides()?;
     for nodes in &sides {
         let archive = nodes.path("bench.tar");
         std::fs::write(&archive, image::sample_rootfs())
@@ -52,6 +63,73 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
+/// Starts a node with the older build, and one with this build.
+fn sides() -> Result<[Nodes; 2], String> {
+    let before = std::env::var_os("GANTRY_BEFORE").ok_or("GANTRY_BEFORE must name the older gantry")?;
+    Ok([Setup::new(1).run_by(before.into()).up(), Nodes::up(1)])
+}
+
+/// Compares the resident memory of daemons that have nothing to do.
+pub fn idle() -> Result<(), String> {
+    let (sides, mut rows) = (sides()?, Vec::new());
+    let mut measure = |name: &str, seconds| {
+        std::thread::sleep(Duration::from_secs(seconds));
+        let [before, now] = sides.each_ref().map(|nodes| {
+            let daemon = processes_with(&nodes.docker(1).socket().display().to_string());
+            sum(&daemon, MemoryKind::Resident) as f64 / 1000.0
+        });
+        rows.push(row(name, before, now));
+    };
+    measure("after 3 s", 3);
+    measure("after 30 s", 27);
+    table(&["idle manager", "before MB", "now MB", "ratio"], &rows);
+    Ok(())
+}
+
+/// Compares pulls of one layer with many files, from a registry on the same machine.
+pub fn large_pull() -> Result<(), String> {
+    let sides = sides()?;
+    let archive = sides[0].path("large.tar");
+    let (files, bytes) = write_large_layer(&archive, &of_this_machine(LARGE_FILES / COPIES, 256 << 10)?)
+        .map_err(|e| format!("write {}: {e}", archive.display()))?;
+    let name = |nodes: &Nodes| format!("{}/bench/large:1", nodes.registry());
+    for nodes in &sides {
+        expect(nodes.docker(1), &["import", &archive.display().to_string(), &name(nodes)])?;
+        expect(nodes.docker(1), &["push", &name(nodes)])?;
+    }
+    let mut times = [Vec::new(), Vec::new()];
+    for _ in 0..PULL_ROUNDS {
+        for (nodes, times) in sides.iter().zip(&mut times) {
+            expect(nodes.docker(1), &["rmi", &name(nodes)])?;
+            std::thread::sleep(REMOVAL_DELAY);
+            rustix::fs::sync();
+            times.push(timed(|| expect(nodes.docker(1), &["pull", "-q", &name(nodes)]))?);
+        }
+    }
+    let [before, now] = times.map(|mut times| median_ms(&mut times) / 1000.0);
+    let case = format!("pull of {} MB in {files} files, median of {PULL_ROUNDS}", bytes / 1_000_000);
+    table(&["case", "before s", "now s", "ratio"], &[row(&case, before, now)]);
+    Ok(())
+}
+
+/// Writes an archive with [`COPIES`] of each file in `part`, and returns their number and size.
+fn write_large_layer(path: &Path, part: &[u8]) -> io::Result<(u64, u64)> {
+    let (mut layer, mut files, mut bytes) = (tar::Builder::new(BufWriter::new(File::create(path)?)), 0, 0);
+    for copy in 0..COPIES {
+        for entry in tar::Archive::new(part).entries()? {
+            let entry = entry?;
+            let name = Path::new(&copy.to_string()).join(entry.path()?);
+            (files, bytes) = (files + 1, bytes + entry.size());
+            layer.append_data(&mut entry.header().clone(), name, entry)?;
+        }
+    }
+    layer.into_inner()?.flush().map(|()| (files, bytes))
+}
+
+fn row(name: &str, before: f64, now: f64) -> Vec<String> {
+    vec![name.to_owned(), format!("{before:.1}"), format!("{now:.1}"), format!("{:.2}", now / before)]
+}
+
 /// Measures a case on both daemons alternately and returns its table row.
 fn compare((name, case): Case, sides: [&Docker; 2]) -> Result<Vec<String>, String> {
     let mut times = [Vec::new(), Vec::new()];
@@ -64,7 +142,7 @@ fn compare((name, case): Case, sides: [&Docker; 2]) -> Result<Vec<String>, Strin
         }
     }
     let [before, now] = times.map(|mut times| median_ms(&mut times));
-    Ok(vec![name.to_owned(), format!("{before:.1}"), format!("{now:.1}"), format!("{:.2}", now / before)])
+    Ok(row(name, before, now))
 }
 
 fn docker_exec(docker: &Docker) -> Result<(), String> {

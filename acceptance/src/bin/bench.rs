@@ -46,6 +46,8 @@ const ALL: &[Bench] = &[
 /// minutes.
 const OPT_IN: &[Bench] = &[
     ("previous-build", previous_build::run),
+    ("previous-idle", previous_build::idle),
+    ("previous-pull", previous_build::large_pull),
     ("rollout", || rollout::run(count(rollout::DEFAULT_FILES)?)),
     ("rollout-time", || rollout::time(count(rollout::DEFAULT_FILES)?)),
     ("thousand-services", services::thousand),
