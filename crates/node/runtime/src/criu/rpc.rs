@@ -383,6 +383,14 @@ mod tests {
     }
 
     #[test]
+    fn the_options_for_connections_have_fields() {
+        let request =
+            request(&["dump", "--tcp-close", "--skip-in-flight", "--network-lock", "skip"]).unwrap();
+        let expected = [(52, 1), (46, 1), (64, 3)].map(|(field, value)| (field, Field::Number(value)));
+        assert_eq!(fields(&request.options.0).unwrap(), expected);
+    }
+
+    #[test]
     fn what_has_no_field_is_refused_and_not_dropped() {
         assert!(request(&["dump", "--page-server", "--address", "a", "--port", "1"]).is_err());
         assert!(request(&["dump", "--empty-ns", "pid"]).is_err());
