@@ -147,8 +147,9 @@ fn advance(draft: &mut Draft<'_>, service: &mut Service, index: usize) {
     loop {
         let plan = &service.plans[index];
         let is_backup = plan.name == BACKUP;
-        // A paused plan still records the result of its operation.
-        if plan.state != PlanState::Running && plan.task_id.is_none() {
+        // A paused plan still records the result of its operation, and ends if that was its last.
+        let is_done = plan.state == PlanState::Paused && plan.current().is_none();
+        if plan.state != PlanState::Running && plan.task_id.is_none() && !is_done {
             return;
         }
         let Some(current) = plan.current() else { return finish(draft, service, index) };

@@ -149,6 +149,17 @@ fn a_plan_can_be_paused_retried_and_skipped() {
 }
 
 #[test]
+fn a_plan_that_is_paused_during_its_last_step_ends() {
+    let mut world = cluster(1);
+    let db = world.deploy_members(database(1, &[("plan.repair", "repair")]));
+    world.control("repair", PlanCommand::Start);
+    world.until("the step runs", |world| world.plan_of(&db, "repair").task_id.is_some());
+    world.control("repair", PlanCommand::Pause);
+    world.steps(30);
+    assert_eq!(world.plan_of(&db, "repair").state, PlanState::Complete);
+}
+
+#[test]
 fn a_hanging_step_times_out_and_blocks_no_other_service() {
     let mut world = cluster(1);
     let plan = r#"{"timeout": "1m", "phases": [{"steps": [{"run": "sleep"}]}]}"#;
