@@ -47,7 +47,7 @@ string_enum! {
     /// A step has failed, and no further steps start.
     Failed = "failed",
     /// A user has ended the operation.
-    Cancelled = "cancelled",
+    Canceled = "canceled",
 }
 
 impl OperationState {

@@ -61,7 +61,7 @@ pub enum ReleaseState {
     /// The deployment failed.
     Failed,
     /// The deployment was canceled.
-    Cancelled,
+    Canceled,
     /// A blue-green or canary update was aborted, rolled back or replaced before it finished.
     Aborted,
 }
@@ -74,7 +74,7 @@ impl ReleaseState {
             Self::Staged => "staged",
             Self::Succeeded => "succeeded",
             Self::Failed => "failed",
-            Self::Cancelled => "cancelled",
+            Self::Canceled => "canceled",
             Self::Aborted => "aborted",
         }
     }

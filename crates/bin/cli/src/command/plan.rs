@@ -131,7 +131,7 @@ pub async fn follow(service: &str, name: &str, detach: bool, context: &Context) 
 
 /// Describes how a run has ended. `plan` may already be about the next run, so it gives only the advice.
 fn failure(service: &str, plan: &gantry_model::plan::Plan, last: &OperationStatus) -> Error {
-    let state = if last.state == OperationState::Cancelled { PlanState::Canceled } else { PlanState::Failed };
+    let state = if last.state == OperationState::Canceled { PlanState::Canceled } else { PlanState::Failed };
     let (name, mut text) = (&plan.name, format!("plan {} {state}: {}", plan.name, last.message));
     if plan.state != state {
         return Error::Stream(text);

@@ -184,7 +184,7 @@ fn plan(service: &Service, plan: &Plan) -> Option<OperationStatus> {
         PlanState::Paused => (OperationState::Blocked, with_reason(&step, "paused")),
         PlanState::Complete => (OperationState::Succeeded, plan.warning.clone()),
         PlanState::Failed => (OperationState::Failed, plan.message.clone()),
-        PlanState::Canceled => (OperationState::Cancelled, plan.message.clone()),
+        PlanState::Canceled => (OperationState::Canceled, plan.message.clone()),
     };
     let (name, done) = (format!("{}/{}", service.spec.name, plan.name), plan.steps.iter());
     let done = done.filter(|it| it.state != StepState::Pending).count();

@@ -116,8 +116,8 @@ impl Cluster {
         let stored = self.world.state.resources().get::<Application>("shop").unwrap();
         let mut status = stored.status.clone();
         assert!(status.cancel("bob"));
-        let cancelled = stored.raw.with_status(&status);
-        self.world.write(vec![Change::replace(cancelled.into())]);
+        let canceled = stored.raw.with_status(&status);
+        self.world.write(vec![Change::replace(canceled.into())]);
     }
 
     fn status(&self) -> DeploymentStatus {
@@ -458,18 +458,18 @@ fn nobody_waits_for_a_node_that_is_down_or_for_ever_for_one_that_does_not_exist(
 }
 
 #[test]
-fn a_cancelled_deployment_writes_no_more_services() {
+fn a_canceled_deployment_writes_no_more_services() {
     let mut cluster = Cluster::new(1);
     cluster.submit(shop(1)).unwrap();
     cluster.plan();
     cluster.cancel();
     cluster.world.steps(10);
     cluster.plan();
-    assert_eq!((cluster.image("migrate"), cluster.releases()), ("", vec![(1, "cancelled")]));
+    assert_eq!((cluster.image("migrate"), cluster.releases()), ("", vec![(1, "canceled")]));
 }
 
 #[test]
-fn a_deployment_is_cancelled_when_its_submitter_is_disabled_or_removed() {
+fn a_deployment_is_canceled_when_its_submitter_is_disabled_or_removed() {
     let key = User::key("alice");
     let put_alice = |disabled: bool| {
         let record = User { name: "alice".into(), disabled, ..User::default() }.into();
@@ -485,10 +485,10 @@ fn a_deployment_is_cancelled_when_its_submitter_is_disabled_or_removed() {
         cluster.world.steps(10);
         assert_eq!(
             cluster.finish_with(|_| ()).reason(),
-            "cancelled because user alice was removed or disabled"
+            "canceled because user alice was removed or disabled"
         );
         assert_eq!((cluster.image("db"), cluster.image("migrate")), ("db:1", ""));
-        assert_eq!(cluster.releases(), [(1, "cancelled")]);
+        assert_eq!(cluster.releases(), [(1, "canceled")]);
     }
 }
 
@@ -515,7 +515,7 @@ fn deployments_keep_their_order_and_end_while_leaders_change() {
 }
 
 #[test]
-fn an_update_that_a_cancelled_deployment_began_can_fail_the_next_one() {
+fn an_update_that_a_canceled_deployment_began_can_fail_the_next_one() {
     let mut cluster = Cluster::new(1);
     cluster.deploy(single("web:1"));
     cluster.submit(single("broken")).unwrap();

@@ -42,7 +42,7 @@ impl ApplicationStatus {
         let running =
             self.deployments.last_mut().filter(|deployment| deployment.state == OperationState::Running);
         let Some(deployment) = running.filter(|it| !it.stage.replaces_data()) else { return false };
-        (deployment.state, deployment.error) = (OperationState::Cancelled, format!("cancelled by {user}"));
+        (deployment.state, deployment.error) = (OperationState::Canceled, format!("canceled by {user}"));
         true
     }
 }

@@ -416,7 +416,7 @@ impl<'p> Pass<'p> {
         match deployment.state {
             OperationState::Running | OperationState::Blocked => (Phase::Starting, String::new()),
             OperationState::Succeeded => (Phase::Running, String::new()),
-            OperationState::Failed | OperationState::Cancelled => (Phase::Failed, deployment.reason()),
+            OperationState::Failed | OperationState::Canceled => (Phase::Failed, deployment.reason()),
         }
     }
 }

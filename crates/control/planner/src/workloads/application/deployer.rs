@@ -199,8 +199,8 @@ impl Step<'_> {
             return Ok(());
         }
         if let Some(user) = spec.submitter.as_deref().filter(|user| !is_active(&self.state, user)) {
-            self.status.state = OperationState::Cancelled;
-            self.status.error = format!("cancelled because user {user} was removed or disabled");
+            self.status.state = OperationState::Canceled;
+            self.status.error = format!("canceled because user {user} was removed or disabled");
             return Ok(());
         }
         if self.status.stage == Stage::Snapshot {

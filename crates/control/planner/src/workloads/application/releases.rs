@@ -124,10 +124,10 @@ fn status_of(state: &State, release: Typed<'_, Release>) -> ReleaseStatus {
             staged_status(state, release)
         }
         (_, Some((OperationState::Failed, reason))) => ended(ReleaseState::Failed, reason),
-        (_, Some((OperationState::Cancelled, reason))) => ended(ReleaseState::Cancelled, reason),
+        (_, Some((OperationState::Canceled, reason))) => ended(ReleaseState::Canceled, reason),
         (_, None) => {
             let reason = "the deployment that created this release no longer exists";
-            ended(ReleaseState::Cancelled, reason.to_owned())
+            ended(ReleaseState::Canceled, reason.to_owned())
         }
     }
 }

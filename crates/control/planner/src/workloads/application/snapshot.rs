@@ -316,7 +316,7 @@ pub fn reset(state: &State) -> Vec<Change> {
             .deployments
             .last_mut()
             .filter(|it| it.state == OperationState::Running && it.stage.replaces_data())?;
-        (last.state, last.error) = (OperationState::Cancelled, "the cluster state was restored".to_owned());
+        (last.state, last.error) = (OperationState::Canceled, "the cluster state was restored".to_owned());
         Some(Change::force(application.raw.with_status(&status).into()))
     };
     state.resources().all::<Application>().filter_map(end).collect()

@@ -328,7 +328,7 @@ fn volumes_that_have_survived_are_kept() {
 #[test]
 fn a_restored_state_does_not_resume_a_rollback_with_data() {
     for (stage, expected) in
-        [(Stage::SwapData, OperationState::Cancelled), (Stage::Services, OperationState::Running)]
+        [(Stage::SwapData, OperationState::Canceled), (Stage::Services, OperationState::Running)]
     {
         let mut world = cluster(1);
         let deployment = DeploymentStatus { state: OperationState::Running, stage, ..Default::default() };
