@@ -33,6 +33,13 @@ string_enum! {
     VolumeMove = "volume-move",
 }
 
+impl OperationType {
+    /// Returns whether there is only one such operation at a time, which has the name [`DEFAULT_NAME`].
+    pub fn is_singleton(self) -> bool {
+        matches!(self, Self::CaRotation | Self::NodeRollout | Self::Rebalance | Self::Recovery)
+    }
+}
+
 string_enum! {
     /// The state of a long operation.
     #[derive(Default)]
@@ -122,6 +129,8 @@ string_enum! {
     Services = "services",
     /// The steps of a plan.
     Steps = "steps",
+    /// Tasks.
+    Tasks = "tasks",
 }
 
 /// The part of an operation that concerns one service or node.

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::event::Event;
-use gantry_model::operation_status::{DEFAULT_NAME, OperationStatus};
+use gantry_model::operation_status::OperationStatus;
 use std::collections::BTreeMap;
 
 /// Reports changed statuses, and ends them when it is dropped.
@@ -22,7 +22,7 @@ impl Report {
         &mut self,
         OperationStatus { r#type, name, state, message, progress, steps }: &OperationStatus,
     ) {
-        let name = &if name == DEFAULT_NAME { r#type.to_string() } else { format!("{type} {name}") };
+        let name = &if r#type.is_singleton() { r#type.to_string() } else { format!("{type} {name}") };
         steps.iter().for_each(|step| self.say(&step.name, &step.message, step.is_done));
         if !state.has_ended() && !message.is_empty() {
             self.say(name, message, false);

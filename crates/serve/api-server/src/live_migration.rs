@@ -167,7 +167,9 @@ async fn reached(daemon: &Daemon, id: &TaskId, wanted: TaskState, limit: Duratio
             let Some(task) = task
                 .filter(|task| task.desired_state <= TaskState::Running || task.status.state.is_terminal())
             else {
-                return Err(ApiError::conflict("the new task was stopped during the migration"));
+                return Err(ApiError::conflict(
+                    "the new task was stopped during the migration, for example by an update or another migration",
+                ));
             };
             match task.status.state {
                 state if state.is_terminal() => {

@@ -31,8 +31,7 @@ pub enum Operation {
         /// Operation type (e.g. deployment)
         r#type: OperationType,
         /// Operation name, as shown by `gantry operation ls`
-        #[arg(default_value = DEFAULT_NAME)]
-        name: String,
+        name: Option<String>,
     },
 }
 
@@ -43,6 +42,10 @@ impl Operation {
             Self::Ls { format } => rows(context.client.call(ListOperations {}).await?)
                 .print(&ListOptions { format: format.as_deref(), quiet: false }),
             Self::Wait { r#type, name } => {
+                let name = name.or_else(|| r#type.is_singleton().then(|| DEFAULT_NAME.into()));
+                let name = name.ok_or_else(|| {
+                    Error::invalid(format!("the name of the {type} is missing. See `gantry operation ls`"))
+                })?;
                 // Unlike a watch, this fails at once if the daemon does not run.
                 context.client.call(inspect(r#type, &name)).await?;
                 let OperationStatus { state, message, .. } = wait(r#type, &name, context).await?;

@@ -1,5 +1,6 @@
 //! The common status of long operations, derived from their own records.
 
+use crate::application::service_state::ServiceState;
 use crate::application::{removal, with_progress};
 use crate::resource::Typed;
 use crate::state::State;
@@ -37,7 +38,8 @@ pub enum Subject<'s> {
 /// An operation with its subject.
 pub type Found<'s> = (Subject<'s>, OperationStatus);
 
-/// Returns an operation, even one that has ended. A plan's name is `SERVICE/PLAN`.
+/// Returns an operation, even one that has ended. A plan's name is `SERVICE/PLAN`. The name of an
+/// application stands for its latest removal.
 pub fn find<'s>(state: &'s State, r#type: OperationType, name: &str, now: Timestamp) -> Option<Found<'s>> {
     let service = |reference| state.service(&find::service(state, reference).ok()?.id).map(AsRef::as_ref);
     match r#type {
@@ -56,10 +58,12 @@ pub fn find<'s>(state: &'s State, r#type: OperationType, name: &str, now: Timest
         }
         OperationType::Rebalance => of_resource(state, name, rebalance),
         OperationType::Recovery => of_resource(state, name, recovery),
-        OperationType::Removal => of_resource(state, name, |it| removal(state, it)),
-        OperationType::ServiceUpdate => {
-            service(name).and_then(|it| Some((Subject::Service(it), update(it)?)))
+        OperationType::Removal => {
+            let own = state.resources().all::<Removal>().filter(|it| it.spec.application == name);
+            let latest = own.max_by_key(|it| it.metadata.created_at);
+            of_resource(state, latest.map_or(name, |it| &it.metadata.name), |it| removal(state, it))
         }
+        OperationType::ServiceUpdate => service(name).map(|it| (Subject::Service(it), update(state, it))),
         OperationType::VolumeMove => of_resource(state, name, volume_move),
     }
 }
@@ -70,7 +74,10 @@ pub fn in_progress(state: &State, now: Timestamp) -> Vec<Found<'_>> {
     let deploying = state.resources().all::<Application>().filter(|it| it.status.running().is_some());
     let of_services = state.persistent_services().flat_map(|service| {
         let plans = service.plans.iter().filter_map(|it| plan(service, it));
-        plans.chain(update(service)).map(|status| (Subject::Service(service), status))
+        let is_updating = service.update_status.as_ref().is_some_and(|it| it.state.is_going_on());
+        plans
+            .chain(is_updating.then(|| update(state, service)))
+            .map(|status| (Subject::Service(service), status))
     });
     let all = deploying
         .filter_map(|it| deployment(state, it, now))
@@ -133,11 +140,9 @@ fn ca_rotation(state: &State) -> Option<OperationStatus> {
         down.sort_unstable();
         message += &format!(". Start or remove these nodes, which are down: {}", down.join(", "));
     }
-    Some(status(OperationState::Running, &message).with_progress(
-        current as u64,
-        total as u64,
-        ProgressUnit::Nodes,
-    ))
+    let is_blocked = !down.is_empty() && down.len() == pending.len();
+    let state = if is_blocked { OperationState::Blocked } else { OperationState::Running };
+    Some(status(state, &message).with_progress(current as u64, total as u64, ProgressUnit::Nodes))
 }
 
 fn deployment<'s>(state: &State, application: Typed<'s, Application>, now: Timestamp) -> Option<Found<'s>> {
@@ -219,17 +224,30 @@ fn removal(state: &State, resource: Typed<'_, Removal>) -> OperationStatus {
     OperationStatus { steps, ..OperationStatus::new(OperationType::Removal, name, progress.state, "") }
 }
 
-fn update(service: &Service) -> Option<OperationStatus> {
-    let status = service.update_status.as_ref()?;
-    let state = match status.state {
-        UpdateState::Updating | UpdateState::RollbackStarted => OperationState::Running,
-        UpdateState::Completed => OperationState::Succeeded,
-        // The new version does not run, and only another update changes that.
-        UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackCompleted => {
-            OperationState::Failed
+fn update(state: &State, service: &Service) -> OperationStatus {
+    let tasks = ServiceState::new(state, service, false, false);
+    let (state, message) = match &service.update_status {
+        Some(status) if status.state.is_going_on() => {
+            (OperationState::Running, with_reason(&status.message, &tasks.error))
         }
+        Some(status) if status.state == UpdateState::Completed => {
+            (OperationState::Succeeded, status.message.clone())
+        }
+        // The new version does not run, and only another update changes that.
+        Some(status) => (OperationState::Failed, status.message.clone()),
+        // No task had to be replaced, as after a change of the scale.
+        None if tasks.is_settled() => (OperationState::Succeeded, String::new()),
+        None => match tasks.failure() {
+            Some(reason) => (OperationState::Failed, reason),
+            None => (OperationState::Running, tasks.describe(true)),
+        },
     };
-    Some(OperationStatus::new(OperationType::ServiceUpdate, &service.spec.name, state, &status.message))
+    let (done, wanted) = ((tasks.running + tasks.completed) as u64, tasks.wanted as u64);
+    OperationStatus::new(OperationType::ServiceUpdate, &service.spec.name, state, &message).with_progress(
+        done,
+        wanted,
+        ProgressUnit::Tasks,
+    )
 }
 
 fn volume_move(Typed { metadata, status, .. }: Typed<'_, VolumeMove>) -> OperationStatus {

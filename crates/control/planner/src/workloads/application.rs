@@ -14,7 +14,7 @@ pub mod references;
 mod releases;
 pub mod removal;
 mod rollout;
-mod service_state;
+pub(crate) mod service_state;
 pub mod snapshot;
 pub mod transfer;
 

@@ -22,6 +22,7 @@ mod networks;
 mod node_names;
 mod node_pools;
 mod offers;
+mod operations;
 mod ports;
 mod quotas;
 mod reference;

@@ -47,6 +47,24 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let context = &context.quiet(arguments.quiet);
     let (name, project) = files.find(context).await?;
+    tokio::select! {
+        removed = remove(&name, project, &arguments, context) => removed,
+        error = context.frontend.interrupted() => {
+            context.notice(format!(
+                "If the removal has begun, the managers will finish it. Run `gantry operation wait removal \
+                 {name}` to follow it."
+            ));
+            Err(error)
+        }
+    }
+}
+
+async fn remove(
+    name: &str,
+    project: Option<Project>,
+    arguments: &Arguments,
+    context: &Context,
+) -> Result<()> {
     let if_running = match arguments.services.is_empty() {
         _ if arguments.no_wait_for_others => IfRunning::Fail,
         true => IfRunning::Cancel,
@@ -60,7 +78,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         timeout: arguments.timeout,
         dry_run: arguments.dry_run,
     };
-    removal::run(&name, options, context).await?;
+    removal::run(name, options, context).await?;
     let Some(mut project) = project.filter(|_| !arguments.dry_run) else { return Ok(()) };
     project.services.retain(|key, _| arguments.services.is_empty() || arguments.services.contains(key));
     if let Some(which) = &arguments.rmi {

@@ -64,7 +64,7 @@ pub struct ServiceState {
     /// If the deployment has marked the service as failed, the reason for the failure.
     pub verdict: Option<&'static str>,
     /// The most recent task error.
-    error: String,
+    pub error: String,
     /// The task that reported `error`.
     pub task: TaskId,
     /// Short explanation of why a started task is not ready yet.
