@@ -1,6 +1,7 @@
 //! Jobs under daemon, node and network failures.
 
 use crate::jobs::{attempts, begins, create, has, job, ok, runs};
+use acceptance::children::ChildGuard;
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::recorder::Recorder;
@@ -16,6 +17,7 @@ use std::process::Command;
 pub const CASES: &[Case<Nodes>] = &[
     full("shards of a dead node are taken over, and finished ones stay finished", failover),
     full("a run goes on while its daemon restarts, and a call is made again", restart),
+    full("commands follow their operations across a crash of the manager", followers),
     case("a singleton ends with its monitor, and is made again", monitor),
     full("runs that were due without managers are made up for, or dropped", missed),
     full("singletons of a node that is cut off end before they start elsewhere", |nodes| {
@@ -49,6 +51,29 @@ fn failover(nodes: &Nodes) {
     assert_eq!(attempts(nodes, "work", 4, Succeeded).attempts().count(), 7);
     has(&ok(nodes, "history work 1"), &["interrupted", "its node is not responding"]);
     has(&job(nodes, "logs work").err, &["read the log on node3"]);
+}
+
+fn followers(nodes: &Nodes) {
+    let (witness, cli) = (Recorder::default(), nodes.cli(2));
+    let mount = format!("--mount type=bind,src={},dst=/w", witness.dir());
+    let there = format!("--constraint node.hostname==node3 {mount}");
+    create(nodes, "long", &there, "until [ -e /w/go ]; do sleep 0.1; done");
+    cli.ok(&format!("service create -d --no-resolve-image --name all --mode global {IMAGE} sleep 600"));
+    acceptance::cluster::running(nodes, 1, "all", 3);
+    let update = "service update --no-resolve-image --update-delay 4s --env-add A=1 all";
+    let mut clients = ChildGuard(vec![cli.spawn("job run long"), cli.spawn(update)]);
+    attempts(nodes, "long", 1, Running);
+    wait::until("a task is updated", WAIT_TIMEOUT, || {
+        let tasks = cli.ok("service ps all");
+        wait::that(tasks.contains("Shutdown"), tasks)
+    });
+    nodes.kill_daemon(2);
+    nodes.start_daemon(2);
+    std::fs::write(format!("{}/go", witness.dir()), "").expect("a file");
+    for client in &mut clients.0 {
+        let answer = acceptance::docker::answer(wait::finish(client).expect("the client ends"));
+        assert_eq!(answer.code, 0, "{answer:?}");
+    }
 }
 
 fn restart(nodes: &Nodes) {

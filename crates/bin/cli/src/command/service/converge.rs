@@ -70,9 +70,9 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
     let mut tasks: Vec<Value> = task_lists.next().await?;
     let (mut up, mut up_at) = (usable_nodes(&service, context).await?, Instant::now());
     loop {
-        // The tasks of a global service change far more often than its nodes.
+        // The tasks of a global service change far more often than its nodes. The watches report an outage.
         if up_at.elapsed() >= TICK {
-            (up, up_at) = (usable_nodes(&service, context).await?, Instant::now());
+            (up, up_at) = (usable_nodes(&service, context).await.unwrap_or(up), Instant::now());
         }
         let progress = progress(&service, &tasks, &up);
         let mut next_tick = TICK;
