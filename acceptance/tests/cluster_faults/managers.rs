@@ -5,6 +5,8 @@ use acceptance::cluster::{WAIT_TIMEOUT, running, values};
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 /// The tests in this module.
@@ -98,6 +100,10 @@ fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
     assert!(answer.code != 0 && start.elapsed() < Duration::from_secs(1), "{:?} {answer:?}", start.elapsed());
     assert!(!docker.ok("node ls").contains("Leader"));
     assert!(docker.ok("service ls").contains("base"));
+    let mut watch = UnixStream::connect(docker.socket()).expect("a connection");
+    watch.write_all(b"GET /services?watch=1 HTTP/1.0\r\n\r\n").expect("a request");
+    let status = BufReader::new(watch).lines().next().expect("a response").expect("a line");
+    assert!(status.contains("503"), "{status}");
     assert!(docker.ok("node ls").contains(&nodes.hostname(2)));
     let look = &base.from(1).container;
     let answers = docker.ok(&format!("exec {look} /sample-server get http://base/ 30"));

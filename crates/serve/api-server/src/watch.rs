@@ -8,10 +8,10 @@ use crate::daemon::Daemon;
 use axum::body::{Body, HttpBody};
 use axum::extract::{FromRequestParts, Request, State};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use gantry_http_server::RequestContext;
+use gantry_http_server::{ApiError, RequestContext};
 use http::request::Parts;
 use http::{Method, StatusCode, header};
 use std::sync::Arc;
@@ -66,10 +66,14 @@ async fn watched_index(daemon: &Daemon, parts: &mut Parts) -> Option<u64> {
     is_watch.then(|| daemon.cluster.known_state())?.map(|state| state.index())
 }
 
+fn is_document(response: &Response) -> bool {
+    let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == "application/json");
+    response.status() == StatusCode::OK && is_json && response.body().size_hint().exact().is_some()
+}
+
 /// Returns the body of a response that is one JSON document, and otherwise the response.
 async fn document(response: Response) -> Result<Bytes, Response> {
-    let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == "application/json");
-    if response.status() != StatusCode::OK || !is_json || response.body().size_hint().exact().is_none() {
+    if !is_document(&response) {
         return Err(response);
     }
     let (parts, body) = response.into_parts();
@@ -90,7 +94,12 @@ struct Watch {
 impl Watch {
     async fn request(&mut self) -> Response {
         self.requested_at = Instant::now();
-        self.next.clone().run(Request::from_parts(self.parts.clone(), Body::empty())).await
+        let response = self.next.clone().run(Request::from_parts(self.parts.clone(), Body::empty())).await;
+        // A plain read may be stale, but a client that waits for a change must learn that none can arrive.
+        if is_document(&response) && !self.daemon.cluster.has_leader() {
+            return ApiError::from(gantry_cluster::Error::no_leader()).into_response();
+        }
+        response
     }
 
     async fn next_version(&mut self) -> Option<Bytes> {
