@@ -28,6 +28,7 @@ pub async fn release_when_idle(stop: CancellationToken) {
 async fn release_after_work() {
     // Treat startup as the first burst.
     work_ended();
+    let mut is_startup = true;
     loop {
         wait_for_work_ended().await;
         for quiet in [DEBOUNCE_DELAY, IDLE_THREAD_DELAY] {
@@ -35,9 +36,12 @@ async fn release_after_work() {
             while since.elapsed() < MAX_DELAY && timeout(quiet, wait_for_work_ended()).await.is_ok() {}
             // Trimming walks every free block, so keep it off the async worker threads.
             let _ = gantry_task::spawn_blocking(process::trim_heap).await;
-        }
-        if let Err(error) = process::release_code_pages() {
-            tracing::debug!(%error, "failed to release code pages");
+            // The code of a request may soon be needed again, but that of the startup is not.
+            if (std::mem::take(&mut is_startup) || quiet == IDLE_THREAD_DELAY)
+                && let Err(error) = process::release_code_pages()
+            {
+                tracing::debug!(%error, "failed to release code pages");
+            }
         }
     }
 }
