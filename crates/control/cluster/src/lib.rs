@@ -76,6 +76,7 @@ pub(crate) mod raft;
 pub mod request;
 pub(crate) mod rpc;
 pub(crate) mod store;
+mod throttle;
 
 pub use agent::VolumeLocations;
 pub use backend::LogState;

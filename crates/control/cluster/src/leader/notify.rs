@@ -6,6 +6,7 @@
 use crate::config::RemoteManager;
 use crate::controller::{Controller, Step, Term, Watched};
 use crate::error::Result;
+use crate::throttle::Throttle;
 use gantry_planner::State;
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
@@ -23,27 +24,13 @@ const BROADCAST_INTERVAL_PER_NODE: Duration = Duration::from_millis(1);
 /// A stopping task waits five seconds for all nodes to stop routing to it.
 const MAX_BROADCAST_INTERVAL: Duration = Duration::from_secs(4);
 
-/// Rate limiter for notification rounds, which coalesces a busy cluster's changes into fewer messages.
-struct Throttle {
-    debounce: Duration,
-    /// Time at which the burst allowance is fully restored.
-    even: Instant,
-}
-
-impl Throttle {
-    /// Records a notification round that started at `begun` and lasted for `took`. Returns the minimum time
-    /// between `begun` and the start of the next round.
-    fn after(&mut self, begun: Instant, took: Duration) -> Duration {
-        self.even = self.even.max(begun) + (took * IDLE_FACTOR).min(self.debounce);
-        (self.even - begun).saturating_sub(self.debounce * BURST)
-    }
-}
-
 /// The manager list and heartbeat interval, which are sent to every node.
 type Environment = (Vec<RemoteManager>, Duration);
 
 pub struct Notifier {
     environment: Option<Environment>,
+    debounce: Duration,
+    /// Coalesces a busy cluster's changes into fewer rounds.
     throttle: Throttle,
     /// The earliest time for the next round.
     next: Instant,
@@ -58,10 +45,11 @@ pub struct EnvironmentChanged;
 
 impl Notifier {
     pub fn new(term: &Term) -> Self {
-        let throttle = Throttle { debounce: term.manager.timing.debounce, even: term.since };
+        let debounce = term.manager.timing.debounce;
         Self {
             environment: None,
-            throttle,
+            debounce,
+            throttle: Throttle::new(debounce * BURST, term.since),
             next: term.since,
             next_broadcast: term.since,
             broadcast_due: None,
@@ -99,7 +87,7 @@ impl Controller for Notifier {
             self.next_broadcast = begun + (BROADCAST_INTERVAL_PER_NODE * woken).min(MAX_BROADCAST_INTERVAL);
         }
         self.broadcast_due = sessions.needs_broadcast().then_some(self.next_broadcast);
-        self.next = begun + self.throttle.after(begun, begun.elapsed());
+        self.next = begun + self.throttle.delay(begun, (begun.elapsed() * IDLE_FACTOR).min(self.debounce));
         Ok(())
     }
 
@@ -115,26 +103,6 @@ impl Controller for Notifier {
         match self.broadcast_due {
             Some(at) => tokio::time::sleep_until(at.into()).await,
             None => std::future::pending().await,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_few_rounds_come_at_once_and_then_one_for_each_debounce_time() {
-        let (debounce, mut now) = (Duration::from_millis(100), Instant::now());
-        let mut pace = Throttle { debounce, even: now };
-        for _ in 0..2 {
-            let pauses = [(); 7].map(|()| {
-                let pause = pace.after(now, Duration::from_millis(5));
-                now += pause;
-                pause.as_millis()
-            });
-            assert_eq!(pauses, [0, 0, 0, 0, 100, 100, 100]);
-            now += debounce * BURST;
         }
     }
 }

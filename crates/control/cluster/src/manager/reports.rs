@@ -2,12 +2,12 @@
 //! of commits per second therefore does not depend on the number of nodes.
 
 use crate::backend::ProposeError;
+use crate::throttle::Throttle;
 use futures_util::future::BoxFuture;
 use gantry_planner::{Change, Object};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 
 /// The [`weight`] at which a batch stops accepting reports.
 const MAX_BATCH_WEIGHT: usize = 2000;
@@ -17,8 +17,9 @@ const INTERVAL: Duration = Duration::from_millis(20);
 /// How many batches may follow each other without a pause, so that a quiet cluster gets no delay.
 const BURST: u32 = 25;
 
-/// A report's changes and the channel for its result.
-type Report = (Arc<[Change]>, oneshot::Sender<Result<(), ProposeError>>);
+/// A report's changes and the channel for its result. The result is `None` if a batch with other reports was
+/// refused.
+type Report = (Arc<[Change]>, oneshot::Sender<Option<Result<(), ProposeError>>>);
 
 /// Commits one batch.
 type Propose = Arc<dyn Fn(Vec<Change>) -> BoxFuture<'static, Result<(), ProposeError>> + Send + Sync>;
@@ -41,9 +42,9 @@ impl Reports {
     pub async fn write(&self, changes: Vec<Change>) -> Result<(), ProposeError> {
         let (changes, (answer, answered)) = (Arc::<[Change]>::from(changes), oneshot::channel());
         self.sender.send((Arc::clone(&changes), answer)).map_err(|_| ProposeError::NoLeader)?;
-        match answered.await.unwrap_or(Err(ProposeError::NoLeader)) {
-            Err(ProposeError::Refused(_)) => (self.propose)(changes.to_vec()).await,
-            outcome => outcome,
+        match answered.await.map_err(|_| ProposeError::NoLeader)? {
+            Some(outcome) => outcome,
+            None => (self.propose)(changes.to_vec()).await,
         }
     }
 }
@@ -57,12 +58,10 @@ fn weight(change: &Change) -> usize {
 }
 
 async fn write_all(propose: Propose, mut waiting: mpsc::UnboundedReceiver<Report>) {
-    // The time at which a full burst is allowed again.
-    let mut restored = Instant::now();
+    let mut throttle = Throttle::new(INTERVAL * BURST, Instant::now());
     while let Some(first) = waiting.recv().await {
-        let now = Instant::now();
-        restored = restored.max(now) + INTERVAL;
-        if let Some(pause) = (restored - now).checked_sub(INTERVAL * BURST) {
+        let pause = throttle.delay(Instant::now(), INTERVAL);
+        if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
         let (mut changes, mut answers, mut total, mut next) = (Vec::new(), Vec::new(), 0, Some(first));
@@ -72,7 +71,8 @@ async fn write_all(propose: Propose, mut waiting: mpsc::UnboundedReceiver<Report
             answers.push(answer);
             next = if total < MAX_BATCH_WEIGHT { waiting.try_recv().ok() } else { None };
         }
-        let outcome = propose(changes).await;
+        let outcome = Some(propose(changes).await)
+            .filter(|it| answers.len() == 1 || !matches!(it, Err(ProposeError::Refused(_))));
         for answer in answers {
             drop(answer.send(outcome.clone()));
         }
