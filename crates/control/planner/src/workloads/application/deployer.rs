@@ -109,12 +109,13 @@ impl Deployer {
             let abandoned = data::abandoned_tasks(state, name).into_iter();
             plan.changes.extend(abandoned.filter_map(|id| data::removal(state, id)));
         }
-        let is_affected = (!running.is_empty()).then(|| affected(&seen, state));
+        if running.is_empty() {
+            return plan;
+        }
+        let is_affected = affected(&seen, state);
         for (key, (application, status)) in running {
             let timers = self.timers.entry(key).or_default();
-            timers
-                .waiting
-                .take_if(|it| !it.holds_at(now) || is_affected.as_ref().is_some_and(|is| is(application)));
+            timers.waiting.take_if(|it| !it.holds_at(now) || is_affected(application));
             let mut own = Plan { changes: Vec::new(), wake_at: timers.waiting.and_then(|it| it.wake_at) };
             if plan.changes.is_empty() && timers.waiting.is_none() {
                 let mut step = Step {
