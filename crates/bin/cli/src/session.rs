@@ -46,7 +46,7 @@ pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<SessionEnd> {
         let stdout = sink(streams.stdout, Box::new(tokio::io::stdout()));
         let stderr = sink(streams.stderr, Box::new(tokio::io::stderr()));
         if framed {
-            frames::copy_framed(from, stdout, stderr).await
+            frames::copy_framed(from, stdout, stderr).await.map_err(std::io::Error::from)
         } else {
             frames::copy_raw(from, stdout).await
         }

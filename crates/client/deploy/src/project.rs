@@ -274,7 +274,7 @@ pub async fn log_tail(task: &str, context: &Context) -> Result<String> {
     let reader = frames::reader(context.client.send(call).await?);
     let mut said = std::io::Cursor::new(Vec::new());
     let mut also = std::io::Cursor::new(Vec::new());
-    let copied = frames::copy_framed(reader, &mut said, &mut also).await;
+    let copied = frames::copy_framed(reader, &mut said, &mut also).await.map_err(std::io::Error::from);
     copied.map_err(Error::io("read the output of a container"))?;
     let bytes = [said.into_inner(), also.into_inner()].concat();
     Ok(String::from_utf8_lossy(&bytes).into_owned())

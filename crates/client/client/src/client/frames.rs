@@ -28,38 +28,62 @@ pub fn reader(answer: Response<Incoming>) -> impl AsyncBufRead + Unpin {
     StreamReader::new(answer.into_body().into_data_stream().map_err(io::Error::other))
 }
 
+/// A failure to copy a container's output.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    /// The stream from the daemon has failed.
+    #[error(transparent)]
+    Read(io::Error),
+    /// The output could not be written.
+    #[error(transparent)]
+    Write(io::Error),
+}
+
+impl From<CopyError> for io::Error {
+    fn from((CopyError::Read(error) | CopyError::Write(error)): CopyError) -> Self {
+        error
+    }
+}
+
 /// Demultiplexes framed output into `stdout` and `stderr` until EOF.
 pub async fn copy_framed(
     mut from: impl AsyncRead + Unpin,
     mut stdout: impl AsyncWrite + Unpin,
     mut stderr: impl AsyncWrite + Unpin,
-) -> io::Result<()> {
-    let mut header = [0; 8];
-    loop {
-        match from.read_exact(&mut header).await {
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-            Err(error) => return Err(error),
-        }
-        let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
-        if length > MAX_FRAME {
-            return Err(io::Error::other(format!("the daemon sent an oversized frame of {length} bytes")));
-        }
-        let mut payload = vec![0; length];
-        from.read_exact(&mut payload).await?;
-        match header[0] {
-            2 => {
-                stderr.write_all(&payload).await?;
-                stderr.flush().await?;
-            }
-            0 | 1 => {
-                stdout.write_all(&payload).await?;
-                stdout.flush().await?;
-            }
-            // Stream 3 carries errors from the daemon itself.
-            _ => return Err(io::Error::other(String::from_utf8_lossy(&payload).into_owned())),
-        }
+) -> Result<(), CopyError> {
+    while let Some((is_stderr, payload)) = read_frame(&mut from).await.map_err(CopyError::Read)? {
+        let written = match is_stderr {
+            true => write(&mut stderr, &payload).await,
+            false => write(&mut stdout, &payload).await,
+        };
+        written.map_err(CopyError::Write)?;
     }
+    Ok(())
+}
+
+/// Returns whether the next frame is from stderr, and its payload.
+async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<(bool, Vec<u8>)>> {
+    let mut header = [0; 8];
+    match from.read_exact(&mut header).await {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        read => read?,
+    };
+    let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
+    if length > MAX_FRAME {
+        return Err(io::Error::other(format!("the daemon sent an oversized frame of {length} bytes")));
+    }
+    let mut payload = vec![0; length];
+    from.read_exact(&mut payload).await?;
+    match header[0] {
+        0..=2 => Ok(Some((header[0] == 2, payload))),
+        // Stream 3 carries errors from the daemon itself.
+        _ => Err(io::Error::other(String::from_utf8_lossy(&payload).into_owned())),
+    }
+}
+
+async fn write(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    to.write_all(bytes).await?;
+    to.flush().await
 }
 
 /// Copies a raw (not multiplexed) output stream until EOF.
@@ -70,8 +94,7 @@ pub async fn copy_raw(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite 
         if count == 0 {
             return Ok(());
         }
-        to.write_all(&buffer[..count]).await?;
-        to.flush().await?;
+        write(&mut to, &buffer[..count]).await?;
     }
 }
 

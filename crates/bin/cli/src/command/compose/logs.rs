@@ -258,7 +258,9 @@ async fn print(
     let copied = if writer.has_terminal {
         frames::copy_raw(reader, lines(Box::new(io::stdout()))).await
     } else {
-        frames::copy_framed(reader, lines(Box::new(io::stdout())), lines(Box::new(io::stderr()))).await
+        frames::copy_framed(reader, lines(Box::new(io::stdout())), lines(Box::new(io::stderr())))
+            .await
+            .map_err(io::Error::from)
     };
     copied.map_err(Error::printing(format!("read the output of {}", writer.name)))
 }

@@ -60,7 +60,7 @@ pub async fn print(client: &Client, call: Call, tty: bool) -> Result<()> {
     let result = if tty {
         frames::copy_raw(reader, stdout).await
     } else {
-        frames::copy_framed(reader, stdout, stderr).await
+        frames::copy_framed(reader, stdout, stderr).await.map_err(std::io::Error::from)
     };
     result.map_err(Error::printing("read the log"))
 }

@@ -1,7 +1,7 @@
 //! `gantry job logs`
 
 use super::find_run;
-use crate::client::frames;
+use crate::client::frames::{self, CopyError};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::units;
@@ -53,15 +53,21 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         shard: arguments.shard,
         ..JobRunLogs::default()
     };
-    print(&run, options, context).await
+    print(&run, options, context).await?
 }
 
-/// Streams a run's logs to standard output and standard error.
-pub async fn print(run: &Run, options: JobRunLogs, context: &Context) -> Result<()> {
+/// Streams a run's logs to standard output and standard error. The outer error is a failure to write
+/// them, and the inner one a failure to get them from the daemon.
+pub async fn print(run: &Run, options: JobRunLogs, context: &Context) -> Result<Result<()>> {
     let (id, run) = (run.job.clone(), run.number.to_string());
     let request = JobRunLogs { id, run, stdout: true, stderr: true, ..options };
-    let reader = frames::reader(context.client.send(request.into()).await?);
-    frames::copy_framed(reader, tokio::io::stdout(), tokio::io::stderr())
-        .await
-        .map_err(Error::printing("read the log"))
+    let reader = match context.client.send(request.into()).await {
+        Ok(response) => frames::reader(response),
+        Err(error) => return Ok(Err(error)),
+    };
+    match frames::copy_framed(reader, tokio::io::stdout(), tokio::io::stderr()).await {
+        Ok(()) => Ok(Ok(())),
+        Err(CopyError::Read(error)) => Ok(Err(Error::io("read the log")(error))),
+        Err(CopyError::Write(error)) => Err(Error::printing("write the log")(error)),
+    }
 }

@@ -66,14 +66,12 @@ async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Resul
     while let Some(run) = left.pop() {
         let output = async {
             let request = JobRunLogs { follow: true, names: true, ..JobRunLogs::default() };
-            match if quiet { Ok(()) } else { logs::print(&run, request, context).await } {
-                Err(error) if is_write_error(&error) => return Err(error),
-                // The exit code must still be that of the run, or a script may repeat a job that succeeded.
-                Err(error) => context.warn(format!(
+            // The exit code must still be that of the run, or a script may repeat a job that succeeded.
+            if !quiet && let Err(error) = logs::print(&run, request, context).await? {
+                context.warn(format!(
                     "{error}. The run continues. See `gantry job logs {} {}` for its output",
                     run.job, run.number
-                )),
-                Ok(()) => {}
+                ));
             }
             Ok(())
         };
@@ -94,14 +92,6 @@ async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Resul
     }
     blocked.iter().for_each(say);
     Error::exit(code)
-}
-
-/// Returns whether the output could not be written. The errors of the log's stream have no OS error code.
-fn is_write_error(error: &Error) -> bool {
-    match error {
-        Error::Io { source, .. } => source.raw_os_error().is_some(),
-        other => matches!(other, Error::Exit(_)),
-    }
 }
 
 /// Returns the runs that directly depend on `run`, which must have finished. Before returning, waits until

@@ -84,14 +84,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let result = if tty {
         frames::copy_raw(reader, tokio::io::stdout()).await
     } else if raw {
-        frames::copy_framed(reader, tokio::io::stdout(), tokio::io::stderr()).await
+        frames::copy_framed(reader, tokio::io::stdout(), tokio::io::stderr()).await.map_err(io::Error::from)
     } else {
         let labels = Arc::new(Labels::read(&arguments, context).await?);
         let lines = |to: Box<dyn io::Write + Send>| {
             let labels = Arc::clone(&labels);
             Lines::new(to, move |line| labels.line(line))
         };
-        frames::copy_framed(reader, lines(Box::new(io::stdout())), lines(Box::new(io::stderr()))).await
+        frames::copy_framed(reader, lines(Box::new(io::stdout())), lines(Box::new(io::stderr())))
+            .await
+            .map_err(io::Error::from)
     };
     result.map_err(Error::printing("read the log"))
 }
