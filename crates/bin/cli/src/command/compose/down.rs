@@ -49,7 +49,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let (name, project) = files.find(context).await?;
     tokio::select! {
         removed = remove(&name, project, &arguments, context) => removed,
-        error = context.frontend.interrupted() => {
+        error = context.frontend.interrupted(), if !arguments.dry_run => {
             context.notice(format!(
                 "If the removal has begun, the managers will finish it. Run `gantry operation wait removal \
                  {name}` to follow it."
