@@ -67,6 +67,9 @@ function Alerts() {
   );
 }
 
+/** The types of operations of which a cluster has only one, so that the name says nothing. */
+const SINGLETONS = ["ca-rotation", "node-rollout", "rebalance", "recovery"];
+
 /** Shows the long operations that have not ended, if there are any. */
 function Operations() {
   const [all] = usePolled((signal) => read("here", "ListOperations", {}, signal), 2000);
@@ -75,7 +78,7 @@ function Operations() {
     <Card title="In progress">
       {all.map(({ Type, Name, State: state, Message, Progress }) => (
         <p key={`${Type} ${Name}`}>
-          <State state={state} as={state === "blocked" ? "bad" : "busy"} /> <strong>{Type.replaceAll("-", " ")} {Name !== "default" && Name}</strong>{" "}
+          <State state={state} as={state === "blocked" ? "bad" : "busy"} /> <strong>{Type.replaceAll("-", " ")} {!SINGLETONS.includes(Type) && Name}</strong>{" "}
           {Progress && <progress value={Progress.Current} max={Progress.Total} aria-label={`Progress of ${Type} ${Name}`} />}{" "}
           <span class="quiet">{Message}</span>
         </p>
