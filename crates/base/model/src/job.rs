@@ -194,7 +194,7 @@ string_enum! {
 string_enum! {
     /// The category of a job problem.
     JobProblemKind, "trouble":
-    /// All recent runs failed.
+    /// The last run has failed, or several in a row.
     Failing = "failing",
     /// A run is taking much longer than usual, or can never start.
     Stuck = "stuck",

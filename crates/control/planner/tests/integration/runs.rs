@@ -332,6 +332,18 @@ fn jobs_that_fail_are_stuck_or_late_are_named() {
 }
 
 #[test]
+fn a_job_that_has_failed_once_has_a_problem_as_well_as_an_alert() {
+    let mut world = world(1);
+    let id = world.job("nightly", "broken", "schedule=@every 1m");
+    world.until("a run has failed", |world| !job::failed_runs(&world.state).is_empty());
+    let problem = job::summary(&world.state, &world.service(&id), world.now).and_then(|it| it.trouble);
+    assert!(
+        problem.as_ref().is_some_and(|it| it.detail.starts_with("run 1 ended with status failed")),
+        "{problem:?}"
+    );
+}
+
+#[test]
 fn many_jobs_at_one_time_are_started_in_several_batches() {
     let mut world = world(3);
     (0..1500).for_each(|number| drop(world.create(spec(&format!("j{number}"), "short", "schedule=@hourly"))));

@@ -112,7 +112,8 @@ pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model
         },
         next: record.next,
         last: last.map(|run| Run { shards: Vec::new(), ..Run::clone(run) }),
-        trouble: problem(state, &job, &runs, now),
+        trouble: problem(state, &job, &runs, now)
+            .or_else(|| failed_run(state, &job).map(|run| recent_failure(&run))),
         settings: Arc::unwrap_or_clone(job.spec),
         spec: None,
     })
@@ -139,19 +140,28 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<(String, JobProblem)> {
 /// Returns the latest failed run of each active job that has recently started to fail. A job qualifies if its
 /// number of consecutive failures is at least 1 and less than `FAILING_THRESHOLD`.
 pub fn failed_runs(state: &State) -> Vec<Arc<Run>> {
-    let records = state
-        .jobs()
-        .iter()
-        .filter(|record| (1..FAILING_THRESHOLD).contains(&record.failures) && !record.paused);
-    let runs = records.filter_map(|record| {
-        let job = Job::from_service(state, state.service(&record.id)?)?;
-        // An external scheduler handles the failures of its own tasks.
-        if job.spec.is_stopped() || scheduler_of(&job.service.spec).is_some() {
-            return None;
-        }
-        state.runs_of(&record.id).into_iter().rfind(|run| run.state.is_failure())
-    });
-    runs.collect()
+    let records = state.jobs().iter().filter(|record| record.failures > 0);
+    records.filter_map(|it| failed_run(state, &Job::from_service(state, state.service(&it.id)?)?)).collect()
+}
+
+fn failed_run(state: &State, job: &Job<'_>) -> Option<Arc<Run>> {
+    let record = job.record(state);
+    let is_active = !record.paused && !job.spec.is_stopped();
+    // An external scheduler handles the failures of its own tasks.
+    if !is_active
+        || !(1..FAILING_THRESHOLD).contains(&record.failures)
+        || scheduler_of(&job.service.spec).is_some()
+    {
+        return None;
+    }
+    state.runs_of(&record.id).into_iter().rfind(|run| run.state.is_failure())
+}
+
+fn recent_failure(Run { number, state, reason, .. }: &Run) -> JobProblem {
+    JobProblem {
+        kind: JobProblemKind::Failing,
+        detail: format!("run {number} ended with status {state}: {reason}"),
+    }
 }
 
 /// Returns whether no job has this name.
