@@ -419,6 +419,9 @@ fn reboot(nodes: &Nodes) {
         let said = nodes.gantry(1, &["status"]).out + &nodes.docker(1).ok("service ps --no-trunc web");
         wait::that(said.contains("NodeRebooted: node3") && said.contains("the node rebooted"), said)
     });
+    // That is what keeps the reboot from counting towards a crash loop.
+    let tasks = nodes.docker(1).list("tasks").expect("the tasks");
+    assert!(tasks.iter().any(|task| task["Status"]["GantryCondition"] == "rebooted"), "{tasks:?}");
     let events = nodes.docker(3).ok("events --since 1h --until 0s");
     assert!(
         events.contains(&format!("container start {container}")) && events.contains("daemon reboot"),

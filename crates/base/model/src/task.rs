@@ -450,6 +450,8 @@ string_enum! {
     Stopped = "stopped",
     /// The process could not be started, so it has not written any data.
     StartFailed = "start-failed",
+    /// The container has ended because its node rebooted. Set with every lifecycle.
+    Rebooted = "rebooted",
 }
 
 /// The reason a task is pending. Each quota variant holds the limit that was reached.

@@ -687,7 +687,11 @@ impl TaskController for Controller {
 
     fn condition(&self) -> Option<(TaskCondition, String)> {
         match self.view() {
-            Some(view) => self.condition_of(&view),
+            Some(view) => self.condition_of(&view).or_else(|| {
+                // An interrupted task does not fail, and its successor takes its container over.
+                let reboot = external_cause(&view).filter(|it| matches!(it, Failure::Rebooted(_)));
+                reboot.filter(|_| !self.was_interrupted()).map(|it| (TaskCondition::Rebooted, it.to_string()))
+            }),
             None => {
                 let removed = || (TaskCondition::Stopped, "the container was removed by a user".to_owned());
                 (self.lifecycle().is_compose() && self.has_run.load(Ordering::Relaxed)).then(removed)

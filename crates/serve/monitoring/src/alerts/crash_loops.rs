@@ -3,7 +3,7 @@
 use super::{Alert, Severity};
 use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::service::{RestartCondition, Service};
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{Task, TaskCondition, TaskState};
 use gantry_model::time::Time;
 use gantry_planner::State;
 use gantry_planner::status::{first_failure, is_up_to_date, latest_tasks};
@@ -38,13 +38,16 @@ fn ended_at(task: &Task) -> Option<Timestamp> {
     task.ended_at.or(task.status.timestamp).map(Time::timestamp)
 }
 
-/// Returns whether a task counts as a failure for crash loop detection. Failed and rejected tasks always
-/// count.
+/// Returns whether a task counts as a failure for crash loop detection. Failed and rejected tasks
+/// count, unless their node has rebooted.
 ///
 /// A task that exits quickly with status 0 counts only if it has the Compose lifecycle and the restart
 /// condition `any`. With the Swarm lifecycle, such an exit does not count, because users often rely on
 /// restarts to run a command repeatedly.
 fn is_failure(task: &Task) -> bool {
+    if task.status.condition == Some(TaskCondition::Rebooted) {
+        return false;
+    }
     if task.status.state != TaskState::Complete {
         return matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
     }
@@ -219,6 +222,16 @@ mod tests {
         assert!(alert.advice.contains(TaskId::from_random([1; 17]).as_str()), "{}", alert.advice);
         assert_eq!(summary(&mut loops, &state, at(34)), None);
         assert!(summary(&mut loops, &history(&[(40, failed)]), at(40)).is_some(), "it fails again");
+    }
+
+    #[test]
+    fn a_reboot_is_not_a_crash_loop() {
+        let mut state = history(&[1, 2, 3].map(|second| (second, TaskState::Failed)));
+        assert!(summary(&mut CrashLoops::default(), &state, at(5)).is_some());
+        let mut task = Task::clone(state.tasks().iter().next().unwrap());
+        task.status.condition = Some(TaskCondition::Rebooted);
+        state.apply(state.index() + 1, at(4), &[Change::replace(Object::Task(Box::new(task)))]).unwrap();
+        assert_eq!(summary(&mut CrashLoops::default(), &state, at(5)), None);
     }
 
     #[test]
