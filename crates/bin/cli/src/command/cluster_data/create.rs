@@ -7,6 +7,7 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::{syntax, table};
 use clap::Args;
+use gantry_deploy::project::ensure_cluster;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::LogDriver;
 use serde_json::Value;
@@ -48,6 +49,7 @@ pub async fn run(arguments: Arguments, data: Data, context: &Context) -> Result<
         driver: arguments.driver.map(|name| LogDriver { name, ..LogDriver::default() }),
         templating: arguments.template_driver.map(|name| LogDriver { name, ..LogDriver::default() }),
     };
+    ensure_cluster(context).await?;
     let answer: Value =
         context.client.json(Call::post(format!("{}/create", data.path())).json(&spec)).await?;
     table::line(answer.text("ID"));
