@@ -38,7 +38,15 @@ const CASES: &[Case<Fixture>] = &[
     case("a collector gets logs and traces", collector::telemetry),
     full("a trace leads from a request to the tasks on other nodes", collector::traces)
         .requires(fixtures::micromamba),
-    case("rules of alerts change while the daemon runs, and web hooks are told", metrics::rules),
+    case(
+        "rules of alerts change while the daemon runs, and a channel gets those of all nodes",
+        metrics::rules,
+    ),
+    full("a channel is added, tested and removed", |bench| bench.shows("channels")),
+    full("the timeline and a chart lead to the logs of a period", |bench| {
+        bench.deploy(&SHOP.replace("hunter2", "hunter3"));
+        bench.shows("timeline");
+    }),
     full("an update doesn't end the curve of a service", metrics::history),
 ];
 
@@ -84,7 +92,6 @@ impl Fixture {
             format!("--dashboard-tls-cert={}", write("cert.pem", &own.cert.pem())),
             format!("--dashboard-tls-key={}", write("key.pem", &own.signing_key.serialize_pem())),
             format!("--dashboard-htpasswd={}", write("users", USERS)),
-            "--alert-webhook=http://127.0.0.1:9999/alerts".to_owned(),
             format!("--alert-rules={}", write("rules.json", RULES)),
             "--otlp-endpoint=http://127.0.0.1:4318".to_owned(),
             "--registry-listen=127.0.0.1:5000".to_owned(),

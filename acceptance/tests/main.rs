@@ -27,6 +27,7 @@ mod isolation;
 mod jobs;
 mod kubernetes;
 mod log_drivers;
+mod notifications;
 mod oci;
 mod one_node;
 mod openapi;
@@ -72,6 +73,7 @@ fn main() -> std::process::ExitCode {
     kubernetes::register(&mut suite);
     crash_recovery::register(&mut suite);
     log_drivers::register(&mut suite);
+    notifications::register(&mut suite);
     oci::register(&mut suite);
     one_node::register(&mut suite);
     openapi::register(&mut suite);

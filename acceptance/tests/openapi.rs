@@ -122,6 +122,7 @@ fn reads(nodes: &Nodes) {
     }
     for (kind, spec) in [
         ("catalog", json!({"Source": "/templates", "Templates": {"web": "x-template: {}"}})),
+        ("channel", json!({"URL": "http://127.0.0.1:1/sample"})),
         ("git-repository", json!({"URL": "http://127.0.0.1:1/sample.git"})),
         ("node-pool", json!({"Provider": "sample"})),
     ] {
@@ -245,7 +246,7 @@ fn generated_client(nodes: &Nodes) {
 }
 
 /// Installs a package from PyPI, and returns the directory for `PYTHONPATH`.
-fn python_package(name: &str, version: &str) -> PathBuf {
+pub fn python_package(name: &str, version: &str) -> PathBuf {
     fixtures::built_by(name, |path| {
         let mut pip = Command::new("python3");
         pip.args([

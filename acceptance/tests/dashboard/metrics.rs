@@ -25,7 +25,8 @@ fn alert(bench: &Fixture, rule: &str) -> String {
 /// Waits until webhooks have received each of `alerts`, given as a rule name and a summary substring.
 fn told(listeners: &[TcpListener], status: &str, alerts: &[(&str, &str)]) {
     let mut missing = alerts.to_vec();
-    wait::until(&format!("alerts that are {status}"), WAIT_TIMEOUT, || {
+    // An alert waits for up to 45 seconds for related ones.
+    wait::until(&format!("alerts that are {status}"), WAIT_TIMEOUT * 2, || {
         while let Some(message) = collector::next(listeners)? {
             let (head, body) = message.split_once("\r\n\r\n").ok_or("a message without a body")?;
             assert!(head.starts_with("POST /alerts HTTP/1.1"), "{head}");
@@ -50,6 +51,7 @@ pub fn rules(bench: &Fixture) {
     for listener in &listeners {
         listener.set_nonblocking(true).expect("don't block");
     }
+    bench.nodes.cli(1).ok("channel create --type webhook --url http://127.0.0.1:9999/alerts ops");
     let file = bench.nodes.path("panel/rules.json");
     let write = |text: &str| std::fs::write(&file, text).expect("write the rules");
     let docker = bench.nodes.docker(1);

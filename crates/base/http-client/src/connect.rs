@@ -201,6 +201,16 @@ impl<'a> Target<'a> {
     }
 }
 
+/// Opens a TCP connection for another protocol than HTTP. It uses no proxy.
+///
+/// # Errors
+///
+/// Fails if the host cannot be resolved or reached in time, or if [`Config::is_public_only`] forbids it.
+pub async fn connect(host: &str, port: u16, config: &Config) -> Result<TcpStream> {
+    let endpoint = Endpoint { host: host.to_owned(), security: Security::Plain };
+    Connector::new(endpoint, config.clone()).direct(&Target { tls: false, host, port, authority: host }).await
+}
+
 impl Connector {
     pub fn new(endpoint: Endpoint, config: Config) -> Connector {
         let (own, others, insecure, late) = Default::default();
@@ -225,11 +235,7 @@ impl Connector {
         let target = Target::from_uri(uri)?;
         let proxy = self.config.proxies.choose(target.tls, target.host, target.port);
         let io = match proxy {
-            // Connect to the checked addresses. Resolving the name again would allow DNS rebinding.
-            None if self.config.is_public_only => {
-                Box::new(self.tcp(target.host, &self.public(&target).await?).await?)
-            }
-            None => Box::new(self.dial(target.host, target.port).await?),
+            None => Box::new(self.direct(&target).await?),
             Some(proxy) if self.config.is_public_only => match self.public(&target).await {
                 // Behind a proxy, external names often resolve only on the proxy.
                 Ok(_) | Err(ConnectError::Reach(_)) => self.through(proxy, &target).await?,
@@ -260,6 +266,14 @@ impl Connector {
             }
             Err(error) => Err(error),
         }
+    }
+
+    async fn direct(&self, target: &Target<'_>) -> Result<TcpStream> {
+        if self.config.is_public_only {
+            // Connect to the checked addresses. Resolving the name again would allow DNS rebinding.
+            return self.tcp(target.host, &self.public(target).await?).await;
+        }
+        self.dial(target.host, target.port).await
     }
 
     /// Resolves `target`, failing unless all of its addresses are public.

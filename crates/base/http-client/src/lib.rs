@@ -9,7 +9,7 @@
 //! | Download a file, following redirects | [`fetch()`], [`fetch_newer`] |
 //! | Send many requests over pooled connections | [`Transport`] |
 //! | Send a request over an existing stream | [`send_over`], [`call_over`] |
-//! | Configure TLS for another protocol | [`tls::Trust`] |
+//! | Connect, and configure TLS, for another protocol | [`connect()`], [`tls::Trust`] |
 //!
 //! The client does not retry, and its errors never contain a URL's user information or query.
 //!
@@ -36,7 +36,7 @@ mod transport;
 
 pub use call::{CallError, call_over};
 pub use config::{Config, Endpoint, Security, Timeouts};
-pub use connect::ConnectError;
+pub use connect::{ConnectError, connect};
 pub use error::{Error, Result};
 pub use fetch::{
     Download, MAX_REDIRECTS, Version, fetch, fetch_from, fetch_newer, post_json, range_starts_at,

@@ -75,6 +75,15 @@ pub(crate) fn has_authority(dirs: &[PathBuf], host: &str) -> bool {
     dirs.iter().any(|dir| files(&dir.join(host), "crt").is_ok_and(|found| !found.is_empty()))
 }
 
+/// Returns the CA certificates that `dirs` have for `host`.
+///
+/// # Errors
+///
+/// Fails if one of the host's files cannot be read or is invalid.
+pub fn authorities(dirs: &[PathBuf], host: &str) -> Result<Vec<CertificateDer<'static>>> {
+    Ok(Trust::for_host(dirs, host, &[], false)?.private)
+}
+
 /// The trusted certificate authorities, and the client certificate.
 pub struct Trust {
     private: Vec<CertificateDer<'static>>,

@@ -43,6 +43,7 @@ pub mod format;
 pub mod function;
 mod generic_resource;
 pub mod handover;
+pub mod history;
 pub mod host_networks;
 pub mod http_ingress;
 pub mod id;

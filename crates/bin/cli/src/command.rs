@@ -7,6 +7,7 @@ pub mod build;
 pub mod builder;
 pub mod buildx;
 pub mod catalog;
+pub mod channel;
 pub mod cluster;
 pub mod cluster_data;
 pub mod completion;
@@ -45,6 +46,7 @@ pub mod settings;
 pub mod status;
 pub mod swarm;
 pub mod system;
+pub mod timeline;
 pub mod volume;
 
 use crate::context::Context;
@@ -104,6 +106,8 @@ pub enum Command {
     Migrate(migrate::Arguments),
     /// Migrate a running task to another node, preserving its memory
     LiveMigrate(live_migrate::Arguments),
+    /// Show the alerts, deployments, restarts, node losses and backups of the last 30 days
+    Timeline(timeline::Arguments),
     /// Open the dashboard in a browser
     Dashboard(dashboard::Arguments),
     /// Run a multi-node test cluster on this machine
@@ -111,6 +115,9 @@ pub enum Command {
     /// List and silence alerts
     #[command(subcommand)]
     Alert(alert::Alert),
+    /// Manage the channels that receive notifications
+    #[command(subcommand)]
+    Channel(channel::Channels),
     /// Manage containers
     #[command(subcommand)]
     Container(container::Container),
@@ -325,6 +332,8 @@ impl Command {
                 )
             }
             Command::Alert(command) => command.run(context).await,
+            Command::Channel(command) => command.run(context).await,
+            Command::Timeline(arguments) => timeline::run(arguments, context).await,
             Command::Container(command) => command.run(context).await,
             Command::Image(command) => command.run(context).await,
             Command::Builder(command) => command.run(context).await,

@@ -107,9 +107,6 @@ pub struct Settings {
     /// encoding
     #[arg(long, value_name = "URL", value_parser = Redacted(value::http_url))]
     pub otlp_endpoint: Option<String>,
-    /// Send alerts to this webhook URL in Alertmanager format
-    #[arg(long = "alert-webhook", value_name = "URL", value_parser = Redacted(value::http_url))]
-    pub alert_webhooks: Vec<String>,
     /// Path to a file of alert rules and thresholds, reloaded on change (docs/guides/alerts.md)
     #[arg(long, value_name = "FILE")]
     pub alert_rules: Option<PathBuf>,

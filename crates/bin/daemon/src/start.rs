@@ -48,6 +48,7 @@ use gantry_engine::Event;
 use gantry_git::GitController;
 use gantry_http_server::Server;
 use gantry_http_server::listen::{self, ListenError, Listener};
+use gantry_monitoring::notifications::NotificationController;
 use gantry_monitoring::{alerts, container_logs, history, metrics};
 use gantry_task::boxed;
 use std::os::fd::OwnedFd;
@@ -453,6 +454,8 @@ fn register_controllers(settings: &Settings, daemon: &Daemon) {
     controllers.register(move |_| NodeRolloutController::new(cluster.clone()));
     controllers.register(|_| RebalanceController::default());
     controllers.register(move |_| ManagerReplacementController(delay));
+    let monitor = Arc::clone(&daemon.monitor);
+    controllers.register(move |_| NotificationController::new(Arc::clone(&monitor)));
     if settings.otlp_endpoint.is_some() {
         controllers.register(|_| UpdateSpans::default());
     }

@@ -44,8 +44,10 @@ use futures_util::future::BoxFuture;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
 use gantry_planner::State;
+use gantry_planner::history::AlertReport;
 use reports::Reports;
 use sessions::Sessions;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -81,6 +83,8 @@ pub struct Manager {
     pub timing: Timing,
     /// The local node's executor.
     pub executor: Arc<dyn Executor>,
+    /// The latest alerts of each node, until a controller takes them.
+    pub alerts: Arc<parking_lot::Mutex<BTreeMap<NodeId, Vec<AlertReport>>>>,
     /// Writer for agent reports.
     reports: Reports,
     /// Pending requests for nodes to open a tunnel to this manager.
@@ -140,6 +144,7 @@ impl Manager {
                 sessions: Arc::new(Sessions::default()),
                 assignments: Arc::default(),
                 images: Arc::default(),
+                alerts: Arc::default(),
                 timing: config.timing,
                 executor: Arc::clone(&config.executor),
                 invitations: Arc::default(),

@@ -19,6 +19,7 @@
 //! - `stateful`: [`backup`], [`member`], [`plan_spec`].
 //! - `storage`: [`cluster_volume`], [`volume`], [`volume_move`], [`volume_standby`].
 //! - `images`: [`image_distribution`].
+//! - `monitoring`: [`history`], [`notification`].
 //! - `tenancy`: [`offer`], [`qos_class`], [`team`].
 //! - `nodes`: [`clock`], [`failure_detector`], [`lease`], [`maintenance`], [`manager_replacement`],
 //!   [`membership`], [`node_name`], [`node_pool`], [`node_rollout`], [`rebalance`], [`upgrade`].
@@ -52,6 +53,7 @@
 
 mod collections;
 mod images;
+mod monitoring;
 mod nodes;
 mod planning;
 mod requests;
@@ -65,6 +67,7 @@ mod workloads;
 
 pub use collections::{number_set, radix, table};
 pub use images::image_distribution;
+pub use monitoring::{history, notification};
 pub use nodes::{
     clock, failure_detector, lease, maintenance, manager_replacement, membership, node_name, node_pool,
     node_rollout, rebalance, upgrade,

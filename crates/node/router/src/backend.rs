@@ -1,7 +1,7 @@
 //! Backend services, their tasks, and load balancing between the tasks.
 
 use crate::backend_tls::BackendTls;
-use crate::protocol::{Metrics, NodeConfig, RELAY_PORT, RouteMetrics};
+use crate::protocol::{LATENCY_BOUNDS, LATENCY_BUCKETS, Metrics, NodeConfig, RELAY_PORT, RouteMetrics};
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::{ServiceId, TaskId};
 use parking_lot::Mutex;
@@ -147,20 +147,21 @@ impl Counts {
 #[derive(Debug, Default)]
 pub struct RouteCounts {
     answers: [AtomicU64; 5],
-    micros: AtomicU64,
+    latencies: [AtomicU64; LATENCY_BUCKETS],
 }
 
 impl RouteCounts {
     /// Counts a response. `class` is 0 for 1xx and 4 for 5xx, and `micros` is the time to its headers.
     pub fn add(&self, class: usize, micros: u64) {
         self.answers[class].fetch_add(1, Ordering::Relaxed);
-        self.micros.fetch_add(micros, Ordering::Relaxed);
+        let bucket = LATENCY_BOUNDS.partition_point(|bound| u64::from(*bound) * 1000 < micros);
+        self.latencies[bucket].fetch_add(1, Ordering::Relaxed);
     }
 
     fn metrics(&self) -> RouteMetrics {
         RouteMetrics {
             answers: std::array::from_fn(|class| self.answers[class].load(Ordering::Relaxed)),
-            seconds: Duration::from_micros(self.micros.load(Ordering::Relaxed)).as_secs_f64(),
+            latencies: self.latencies.each_ref().map(|count| count.load(Ordering::Relaxed)),
         }
     }
 }

@@ -148,9 +148,15 @@ pub struct Metrics {
 pub struct RouteMetrics {
     /// Number of responses per status class, from 1xx to 5xx.
     pub answers: [u64; 5],
-    /// Sum over all requests of the time spent waiting for response headers, in seconds.
-    pub seconds: f64,
+    /// A histogram of the time spent waiting for response headers. Each bucket counts the requests that took
+    /// up to its bound in [`LATENCY_BOUNDS`] and longer than the one before. The last has the remaining ones.
+    pub latencies: [u64; LATENCY_BUCKETS],
 }
+
+/// The upper bounds of the latency buckets, in milliseconds.
+pub const LATENCY_BOUNDS: [u16; 13] = [1, 2, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
+/// The number of latency buckets, including the one without a bound.
+pub const LATENCY_BUCKETS: usize = LATENCY_BOUNDS.len() + 1;
 
 /// The TCP port for connections relayed between nodes. Docker already reserves this port for its gossip
 /// protocol, so using it does not conflict with the ports that services publish.

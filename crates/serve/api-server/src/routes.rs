@@ -5,6 +5,7 @@ mod applications;
 mod auth;
 mod bound_volumes;
 mod build;
+mod channels;
 mod cluster_volumes;
 mod configs;
 mod connections;
@@ -103,6 +104,7 @@ fn cluster_routes() -> Routes {
         .merge(swarm::routes())
         .merge(nodes::routes())
         .merge(alerts::routes())
+        .merge(channels::routes())
         .merge(services::routes())
         .merge(tasks::routes())
         .merge(jobs::routes())

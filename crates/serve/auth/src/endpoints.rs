@@ -210,7 +210,8 @@ const TABLE: &[(&str, Requirement)] = &[
     ),
     ("GET /metrics /system/df /gantry/connections /gantry/gc", All(Read, Kind::System)),
     // Without `system`, the handlers answer only for the workloads that the client may read.
-    ("GET /gantry/alerts /gantry/status /gantry/history /gantry/history/routes", Nothing),
+    ("GET /gantry/alerts /gantry/status /gantry/timeline /gantry/history /gantry/history/routes", Nothing),
+    ("POST /gantry/channels/{name}/test", Handler),
     ("GET /gantry/volumes", All(Read, Kind::System)),
     ("POST /gantry/diagnostics/network", Everything),
     ("POST /gantry/gc", All(Delete, Kind::System)),

@@ -16,6 +16,7 @@ use gantry_planner::team::Quota;
 use gantry_planner::{State, find, kinds};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::application::LABEL_STACK;
+use gantry_resources::channel::{self, Channel};
 use gantry_resources::silence::Silence;
 use gantry_resources::{Metadata, RawResource, from_value};
 use http::request::Parts;
@@ -114,9 +115,18 @@ pub fn sees_quota(principal: &Principal, team: &str) -> bool {
             || principal.may(&Operation::on_all(Verb::Read, Kind::Service)))
 }
 
+/// Returns the RBAC kind of one of Gantry's own resources. A team's channel counts as one of its services.
+fn kind_of_resource(kind: &kinds::Kind, metadata: &Metadata) -> Kind {
+    let is_channel = kind.name == <Channel as gantry_resources::Resource>::KIND;
+    if is_channel && channel::is_scoped(&metadata.labels) { Kind::Service } else { kind.rbac }
+}
+
 /// Returns whether one of Gantry's own resources is visible to the principal.
 pub fn sees_resource(principal: &Principal, kind: &kinds::Kind, metadata: &Metadata) -> bool {
-    match kind.rbac {
+    match kind_of_resource(kind, metadata) {
+        Kind::Setting if kind.name == <Channel as gantry_resources::Resource>::KIND => {
+            principal.may(&Operation::on_all(Verb::Read, Kind::System))
+        }
         // Like alerts, silences can reference any team's services.
         _ if kind.name == <Silence as gantry_resources::Resource>::KIND => {
             principal.may(&Operation::on_all(Verb::Read, Kind::System))
@@ -153,7 +163,10 @@ pub fn require_for_resource(
         return Ok(());
     }
     // Resources that represent services belong to a team. All others affect the whole cluster.
-    match kind.rbac {
+    match kind_of_resource(kind, metadata) {
+        Kind::Setting if verb == Verb::Read && kind.name == <Channel as gantry_resources::Resource>::KIND => {
+            principal.require(&Operation::on_all(Verb::Read, Kind::System))
+        }
         Kind::Service => principal.require(&application_resource(principal, verb, metadata).operation(verb)),
         // The cluster cannot be created or deleted, so every write counts as an update.
         Kind::Swarm if verb != Verb::Read => principal.require(&Operation::on_all(Verb::Update, Kind::Swarm)),

@@ -1,11 +1,12 @@
 //! Alert evaluation. Each alert states a problem, its cause and a remedy.
 //!
 //! Every node evaluates its local rules, and managers also evaluate the cluster rules. Alerts appear in the
-//! dashboard and in `GET /gantry/alerts`, and webhooks are notified when one fires or resolves. A rules file
-//! customizes the rules.
+//! dashboard and in `GET /gantry/alerts`, and the leader gets them for the timeline and the channels. A rules
+//! file customizes the rules.
 
 mod application_metrics;
 mod certificates;
+mod channels;
 mod cluster;
 mod crash_loops;
 mod custom;
@@ -18,13 +19,15 @@ mod routes;
 pub mod rules;
 mod subnets;
 mod volumes;
-mod webhook;
 
 pub use cluster::evaluate_cluster;
 
 use crate::Monitor;
+use crate::notifications::QuorumLoss;
 use gantry_endpoints::monitoring::{self as api, Severity};
+use gantry_model::history::Event;
 use gantry_model::time::Time;
+use gantry_planner::history::AlertReport;
 use gantry_resources::silence::Silences;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
@@ -33,13 +36,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch::Sender;
 use tokio_util::sync::CancellationToken;
 
 /// The interval between rule evaluations.
 pub const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a worker waits for the leader to return the alert silences. After this timeout, the worker uses
-/// the silences that it has cached.
-const SILENCES_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node waits for the leader to take its alerts. A worker then uses the silences that it has.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A pending or firing alert.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,9 +68,8 @@ pub struct Alert {
     is_of_cluster: bool,
     /// How long the condition must persist before the alert fires.
     pending_for: Duration,
-    /// Whether a "firing" notification was sent. If so, a "resolved" notification must be sent when the alert
-    /// ends.
-    is_notified: bool,
+    /// Whether the daemon has logged that the alert fires. If so, it also logs its end.
+    is_logged: bool,
 }
 
 impl From<Alert> for api::Alert {
@@ -102,7 +104,7 @@ impl Alert {
             first_seen: Timestamp::MAX,
             is_of_cluster: false,
             pending_for: Duration::ZERO,
-            is_notified: false,
+            is_logged: false,
         }
     }
 
@@ -143,8 +145,31 @@ impl Alert {
         self
     }
 
+    /// Returns for how long the condition must still last.
+    fn remaining(&self, now: Timestamp) -> Duration {
+        self.pending_for.saturating_sub(now.duration_since(self.first_seen).unsigned_abs())
+    }
+
     fn is_due(&self, now: Timestamp) -> bool {
-        now.duration_since(self.first_seen).unsigned_abs() >= self.pending_for
+        self.remaining(now).is_zero()
+    }
+
+    /// Returns the alert as the leader records it. `node` is the name of this node.
+    fn report(&self, node: &str, now: Timestamp) -> AlertReport {
+        let event = Event {
+            time: self.since,
+            rule: self.rule.to_string(),
+            severity: Some(self.severity),
+            about: self.about.clone(),
+            node: if self.is_of_cluster { String::new() } else { node.to_owned() },
+            message: self.summary.clone(),
+            advice: self.advice.clone(),
+            ..Event::default()
+        };
+        let event = self.owner.iter().fold(event, Event::owned_by);
+        let pending_seconds =
+            u32::try_from(self.remaining(now).as_millis().div_ceil(1000)).unwrap_or(u32::MAX);
+        AlertReport { event, pending_seconds, is_sent: false }
     }
 }
 
@@ -163,6 +188,8 @@ pub struct Alerts {
     scraped: Mutex<Vec<Alert>>,
     /// The service counts from the last cluster evaluation, or `None` before the first evaluation.
     service_counts: Mutex<Option<ServiceCounts>>,
+    /// On the leader, the result of each evaluation.
+    pub(crate) reports: Sender<Vec<AlertReport>>,
 }
 
 /// Service counts from the last evaluation.
@@ -247,6 +274,13 @@ impl Alerts {
         })
     }
 
+    /// Returns the pending and firing alerts, most urgent first.
+    fn reports(&self, node: &str, now: Timestamp) -> Vec<AlertReport> {
+        let mut reports = Vec::from_iter(self.lock().values().map(|alert| alert.report(node, now)));
+        reports.sort_by_key(|it| (it.pending_seconds > 0, it.event.severity));
+        reports
+    }
+
     /// Records that an evaluation is complete.
     fn mark_evaluated(&self, has_leader: bool, now: Timestamp) {
         let mut baseline = self.baseline.lock();
@@ -269,23 +303,22 @@ impl Alerts {
             let old = known.remove(&key);
             alert.first_seen = old.as_ref().map_or(now, |old| old.first_seen);
             alert.since = alert.since.min(old.as_ref().map_or(now, |old| old.since));
-            alert.is_notified = old.is_some_and(|old| old.is_notified);
-            if !alert.is_notified
+            alert.is_logged = old.is_some_and(|old| old.is_logged);
+            if !alert.is_logged
                 && alert.is_due(now)
                 && self.silenced_by(&alert.rule, &alert.about, now).is_empty()
             {
-                alert.is_notified = true;
+                alert.is_logged = true;
                 news.begun.push(alert.clone());
             }
             next.insert(key, alert);
         }
-        news.ended =
-            std::mem::replace(&mut *known, next).into_values().filter(|old| old.is_notified).collect();
+        news.ended = std::mem::replace(&mut *known, next).into_values().filter(|old| old.is_logged).collect();
         news
     }
 }
 
-/// Evaluates the rules periodically and sends notifications until `stop` is canceled.
+/// Evaluates the rules periodically and reports the alerts until `stop` is canceled.
 pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
     // Scraping is separate, so that a slow container cannot delay the other alerts.
     let scraping = stop.run_until_cancelled(application_metrics::watch(&monitor));
@@ -295,6 +328,7 @@ pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
 async fn evaluate_periodically(monitor: Arc<Monitor>, stop: &CancellationToken) {
     let mut current = ActiveRules::default();
     let mut http_errors = http_errors::HttpErrors::default();
+    let mut quorum_loss = QuorumLoss::default();
     let rebooted_at = reboot::detect(&monitor);
     while stop.run_until_cancelled(tokio::time::sleep(EVALUATION_INTERVAL)).await.is_some() {
         let containers = monitor.engine.containers.clone();
@@ -313,11 +347,8 @@ async fn evaluate_periodically(monitor: Arc<Monitor>, stop: &CancellationToken) 
             continue;
         };
         found.extend(evaluated.into_iter().chain(refused));
-        // Fetch silences only when needed, so that healthy workers put no load on the leader.
-        if !found.is_empty()
-            && let Ok(Ok(silences)) = tokio::time::timeout(SILENCES_TIMEOUT, monitor.cluster.silences()).await
-        {
-            monitor.alerts.set_silences(silences);
+        if let Some(state) = monitor.cluster.known_state() {
+            monitor.alerts.set_silences(gantry_planner::silence::all(&state));
         }
         let news = monitor.alerts.update(found, now);
         monitor.alerts.mark_evaluated(had_leader && monitor.cluster.has_leader(), now);
@@ -327,7 +358,27 @@ async fn evaluate_periodically(monitor: Arc<Monitor>, stop: &CancellationToken) 
         for alert in &news.ended {
             tracing::info!(rule = %alert.rule, about = alert.about, "alert resolved: {}", alert.summary);
         }
-        webhook::notify(&monitor, news.begun, news.ended, now);
+        report(&monitor, &mut quorum_loss, now).await;
+    }
+}
+
+/// Gives the result of an evaluation to the leader.
+async fn report(monitor: &Arc<Monitor>, quorum_loss: &mut QuorumLoss, now: Timestamp) {
+    let Monitor { cluster, alerts, name, .. } = &**monitor;
+    let mut reports = alerts.reports(name, now);
+    let ended_loss = quorum_loss.observe(monitor, &reports);
+    // The leader evaluates the cluster rules itself.
+    reports.retain(|it| cluster.is_leader() || !it.event.node.is_empty());
+    reports.splice(..0, ended_loss);
+    if cluster.is_leader() {
+        alerts.reports.send_replace(reports);
+        return;
+    }
+    // A healthy node puts no load on the leader.
+    if !reports.is_empty()
+        && let Ok(Ok(silences)) = tokio::time::timeout(REPORT_TIMEOUT, cluster.report_alerts(&reports)).await
+    {
+        alerts.set_silences(silences);
     }
 }
 

@@ -7,7 +7,8 @@
 //! |---|---|
 //! | [`metrics`] | The Prometheus `/metrics` endpoint |
 //! | [`history`] | The last day's resource usage, for the dashboard's charts |
-//! | [`alerts`] | Alert rules, evaluation and webhooks |
+//! | [`alerts`] | Alert rules and their evaluation |
+//! | [`notifications`] | The controller that records the timeline and sends messages to the channels |
 //! | [`status`] | The alerts of all nodes, for `gantry status` |
 //! | [`job_trace`] | Export of job events to a file or PostgreSQL |
 //! | [`container_logs`] | Export of container output to OpenTelemetry |
@@ -28,6 +29,7 @@ pub mod container_logs;
 pub mod history;
 pub mod job_trace;
 pub mod metrics;
+pub mod notifications;
 pub mod status;
 
 use futures_util::{StreamExt, stream};
@@ -69,9 +71,9 @@ pub struct MonitorSettings {
     pub data_root: PathBuf,
     /// The path of the custom alert rules file, if any.
     pub alert_rules: Option<PathBuf>,
-    /// The URLs that are notified of alerts.
-    pub alert_webhooks: Vec<String>,
-    /// The HTTP client settings for webhooks.
+    /// The URL under which other machines reach this node's dashboard, if they can.
+    pub dashboard_url: Option<String>,
+    /// The HTTP client settings for notifications.
     pub http: Arc<gantry_http_client::Config>,
     /// Certificate files to monitor for expiry, each paired with its server's name.
     pub certificates: Vec<(&'static str, PathBuf)>,

@@ -115,13 +115,18 @@ fn membership_problem(info: &LocalInfo) -> Option<String> {
     }
 }
 
-/// Attributes an alert to `node` and rewrites its suggested commands to target that node.
-fn remote_alert(mut alert: Alert, node: &str) -> Alert {
+/// Attributes an alert to `node`.
+fn remote_alert(alert: Alert, node: &str) -> Alert {
+    Alert { node: node.to_owned(), advice: advice_for(node, &alert.rule, &alert.advice), ..alert }
+}
+
+/// Rewrites the commands in the advice of a node's alert, so that they reach that node from a manager.
+pub(crate) fn advice_for(node: &str, rule: &str, advice: &str) -> String {
     // The commands for faults and services need a manager.
-    if !matches!(alert.rule.as_str(), "FaultInjected" | "HttpErrors") {
-        alert.advice = alert.advice.replace("`gantry ", &format!("`gantry --node {node} "));
+    match rule {
+        "FaultInjected" | "HttpErrors" => advice.to_owned(),
+        _ => advice.replace("`gantry ", &format!("`gantry --node {node} ")),
     }
-    Alert { node: node.to_owned(), ..alert }
 }
 
 #[cfg(test)]

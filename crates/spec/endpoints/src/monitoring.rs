@@ -1,8 +1,12 @@
 //! Alerts, resource usage over time, and network connections.
 
+pub use gantry_model::history::Severity;
+
 use crate::content::Json;
+use gantry_model::history::Event;
 use gantry_model::id::ContainerId;
 use gantry_model::time::Time;
+use gantry_resources::channel::Delivery;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,6 +20,28 @@ endpoints! {
     /// Returns the overall health and active alerts. On a manager, the result covers the cluster and all
     /// nodes.
     GetStatus: GET "/gantry/status" {} -> 200 Json<StatusReport>;
+
+    /// Lists the alerts, deployments, restarts, node losses and backups of the last 30 days that the client
+    /// may see.
+    GetTimeline: GET "/gantry/timeline" {
+        /// Selects the events of one application.
+        application: Option<String>,
+        /// Selects the events that had not ended before this time: Unix seconds, RFC 3339 or a duration.
+        since: Option<String>,
+        /// Selects the events that had begun by this time.
+        until: Option<String>,
+        /// Selects by type: `alert`, `backup`, `deployment`, `node` or `restart`.
+        types as "type": Vec<String>,
+        /// The number of events to return, which are the newest ones. The default is 1,000.
+        limit: Option<usize>,
+    } -> 200 Json<Timeline>;
+
+    /// Sends a test message to a channel, and records the result in its status. Responds with 200 even if
+    /// the delivery has failed.
+    TestChannel: POST "/gantry/channels/{name}/test" {
+        /// The name of the channel.
+        name: String,
+    } -> 200 Json<Delivery>;
 
     /// Returns resource usage over time for a container, service or volume. If the request selects none of
     /// these, returns the usage of the whole node.
@@ -44,6 +70,16 @@ endpoints! {
 
     /// Lists container TCP connections on this node, including connections closed within the last minute.
     ListConnections: GET "/gantry/connections" {} -> 200 Json<Vec<ContainerConnections>>;
+}
+
+/// A part of the history.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Timeline {
+    /// The events, in the order in which they began.
+    pub events: Vec<Event>,
+    /// The number of earlier events that the limit has left out.
+    pub omitted: usize,
 }
 
 /// The result of one network test.
@@ -166,26 +202,6 @@ impl Alert {
     }
 }
 
-/// The severity of an alert.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// A component has failed.
-    Critical,
-    /// A component is degraded or will fail soon.
-    Warning,
-}
-
-impl Severity {
-    /// Returns the severity's name in the API.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Critical => "critical",
-            Self::Warning => "warning",
-        }
-    }
-}
-
 /// Time series, each with one value per element of `Times`.
 #[derive(Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
@@ -229,8 +245,18 @@ pub struct RouteHistory {
     pub client_errors: Vec<f32>,
     /// Responses with a 5xx status per second.
     pub server_errors: Vec<f32>,
-    /// Seconds spent waiting for response headers, per second. Divide by `Requests` for the mean latency.
-    pub seconds: Vec<f32>,
+    /// A histogram of the time until the response headers, from the fastest bucket to the slowest.
+    pub latency: Vec<LatencyBucket>,
+}
+
+/// The requests that took longer than those of the previous bucket, and no longer than `UpTo`.
+#[derive(Debug, Default, PartialEq, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct LatencyBucket {
+    /// The upper bound in seconds. The last bucket has none.
+    pub up_to: Option<f32>,
+    /// Requests per second.
+    pub requests: Vec<f32>,
 }
 
 /// The connections of one container.

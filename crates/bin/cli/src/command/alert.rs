@@ -48,7 +48,6 @@ impl Alert {
         let mut list = List::new(&columns, "ID").with_fields(&fields);
         for alert in report.alerts {
             list.push([
-                // Matches the fingerprint sent to webhooks.
                 ("ID", format!("{}/{}", alert.rule, alert.about)),
                 ("Severity", alert.severity.as_str().to_owned()),
                 ("State", if alert.is_silenced() { "silenced" } else { "firing" }.to_owned()),

@@ -29,10 +29,12 @@ pub(crate) fn addresses(settings: &Settings, node: &str) -> Vec<String> {
         Host::Unix(_) => Some(host.to_string()),
         Host::Tcp(address) => far("tcp", address, &settings.tls_files()?.cert, node),
     });
-    let dashboard = settings.dashboard_listen.zip(settings.dashboard_tls_cert.as_ref());
-    let dashboard =
-        dashboard.and_then(|(address, certificate)| far("https", &address.to_string(), certificate, node));
-    api.chain(dashboard).collect()
+    api.chain(dashboard(settings, node)).collect()
+}
+
+/// Returns the URL at which remote clients can reach the dashboard, if they can.
+pub(crate) fn dashboard(settings: &Settings, node: &str) -> Option<String> {
+    far("https", &settings.dashboard_listen?.to_string(), settings.dashboard_tls_cert.as_ref()?, node)
 }
 
 /// Returns the URL at which remote clients can reach a listener. Prefers a DNS name from the listener's

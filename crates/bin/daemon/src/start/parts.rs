@@ -228,7 +228,7 @@ impl<'s> Node<'s> {
             settings: MonitorSettings {
                 data_root: settings.data_root.clone(),
                 alert_rules: settings.alert_rules.clone(),
-                alert_webhooks: settings.alert_webhooks.clone(),
+                dashboard_url: addresses::dashboard(settings, &self.name),
                 http: Arc::new(self.puller.registries().http.clone()),
                 certificates: certificates
                     .into_iter()
@@ -252,7 +252,7 @@ impl<'s> Node<'s> {
             collector: Arc::clone(collector),
             faults: Arc::clone(faults),
             job_trace: Default::default(),
-            history: History::open(settings.data_root.join("history")),
+            history: History::open(&settings.data_root),
             alerts: Default::default(),
             remote_alerts: Default::default(),
         })

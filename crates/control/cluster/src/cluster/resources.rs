@@ -1,14 +1,15 @@
 //! Write operations for resources and the feature version. Managers read resources through
 //! [`Cluster::state`].
 
-use super::Cluster;
+use super::{Cluster, MAX_ALERT_REPORTS};
 use crate::error::{Error, ErrorKind, Result};
-use crate::proto::Empty;
+use crate::proto::Payload;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::request::Request;
 use gantry_model::id::ResourceId;
 use gantry_planner::State;
 use gantry_planner::application::{Submission, removal};
+use gantry_planner::history::AlertReport;
 use gantry_planner::kinds::{self, PutMode};
 use gantry_resources::silence::Silences;
 use gantry_resources::{RawResource, Resource, ResourceKey};
@@ -39,25 +40,24 @@ impl Cluster {
         self.write(Request::RemoveResource(key)).await.map(drop)
     }
 
-    /// Returns all alert silences. A worker has to fetch the silences from the leader, so the caller must
-    /// apply a timeout.
+    /// Tells the leader this node's alerts, of which it takes the first [`MAX_ALERT_REPORTS`]. Returns the
+    /// silences. The caller must apply a timeout.
     ///
     /// # Errors
     ///
-    /// Fails if this node is in a cluster and cannot read the cluster state.
-    pub async fn silences(&self) -> Result<Silences> {
-        if let Some(state) = self.known_state() {
-            return Ok(gantry_planner::silence::all(&state));
-        }
+    /// Fails if this node is in a cluster and cannot reach the leader.
+    pub async fn report_alerts(&self, reports: &[AlertReport]) -> Result<Silences> {
         if self.is_inactive() {
             return Ok(Silences::new());
         }
+        let data = serde_json::to_vec(&reports[..reports.len().min(MAX_ALERT_REPORTS)])
+            .map_err(|error| Error::from_cause("encode the alerts", &error))?;
         let node = self.inside()?;
-        let reply = node
-            .agent()
-            .calls()
-            .call(|channel| async move { DispatcherClient::new(channel).list_silences(Empty {}).await })
-            .await?;
+        let call = |channel| {
+            let data = data.clone();
+            async move { DispatcherClient::new(channel).report_alerts(Payload { data }).await }
+        };
+        let reply = node.agent().calls().call(call).await?;
         crate::json::from_slice(&reply.get_ref().data)
             .map_err(|error| Error::from_cause("decode the silences from the leader", &error))
     }

@@ -3,8 +3,10 @@
 use crate::error::{Error, Result};
 use crate::manager::Manager;
 use gantry_model::id::NodeId;
+use gantry_planner::history::AlertReport;
 use gantry_planner::{Ids, State};
 use jiff::SignedDuration;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
@@ -25,6 +27,8 @@ pub struct Term {
 
 impl Term {
     pub(crate) fn new(manager: Manager) -> Self {
+        // Those of an earlier term may have ended long ago.
+        manager.alerts.lock().clear();
         Self { manager, since: Instant::now(), clock_sync: Arc::default() }
     }
 
@@ -40,6 +44,11 @@ impl Term {
     /// Fails if the system random number generator fails.
     pub fn ids(&self) -> Result<Ids> {
         crate::identity::random().map(Ids::new).map_err(|error| Error::from_cause("generate IDs", &error))
+    }
+
+    /// Returns the alerts that nodes have reported since the last call.
+    pub fn take_alert_reports(&self) -> BTreeMap<NodeId, Vec<AlertReport>> {
+        std::mem::take(&mut self.manager.alerts.lock())
     }
 
     /// Runs `work` on a blocking thread, as everything must that reads all nodes or services.

@@ -5,6 +5,7 @@ use super::Manager;
 use super::writes::commit;
 use crate::assignment::{SentAssignment, Update};
 use crate::backend::ProposeError;
+use crate::cluster::MAX_ALERT_REPORTS;
 use crate::error::Error;
 use crate::identity::Subject;
 use crate::proto::dispatcher_server::Dispatcher;
@@ -25,6 +26,7 @@ use gantry_model::team::Claims;
 use gantry_model::volume_move::MoveReport;
 use gantry_model::volume_standby::StandbyReport;
 use gantry_planner::failure_detector::judge_data_path;
+use gantry_planner::history::AlertReport;
 use gantry_planner::lease::LEASE_DURATION;
 use gantry_planner::{Change, Object, cluster_volume, node_name, usage, volume_move, volume_standby};
 use jiff::Timestamp;
@@ -548,8 +550,12 @@ impl Dispatcher for DispatcherService {
         Ok(Response::new(Payload { data: status::json(&users.map_err(status)?, "the response")? }))
     }
 
-    async fn list_silences(&self, request: Request<Empty>) -> Result<Response<Payload>, Status> {
-        self.admit(&request)?;
+    async fn report_alerts(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        let node = self.admit(&request)?.node_id;
+        let mut reports: Vec<AlertReport> = status::parse(&request.get_ref().data, "the alerts")?;
+        reports.truncate(MAX_ALERT_REPORTS);
+        let reports = reports.into_iter().map(|it| AlertReport { event: it.event.sanitized(), ..it });
+        self.manager.alerts.lock().insert(node, reports.collect());
         let silences = gantry_planner::silence::all(&self.manager.store.read());
         Ok(Response::new(Payload { data: status::json(&silences, "the response")? }))
     }

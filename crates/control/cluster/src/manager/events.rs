@@ -10,6 +10,8 @@ use gantry_model::service::Service;
 use gantry_planner::kinds::KINDS;
 use gantry_planner::resource::StoredResource;
 use gantry_planner::{Changed, Keyed, State};
+use gantry_resources::Resource;
+use gantry_resources::history::HistoryPage;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 
@@ -80,7 +82,8 @@ fn compare(old: &State, new: &State) -> Vec<ClusterEvent> {
     events.add("config", new.configs().changes(old.configs()), |c| &c.spec.name, config);
     events.add("node", new.nodes().changes(old.nodes()), |n| &n.description.hostname, node_changes);
     events.add("service", new.services().changes(old.services()), |s| &s.spec.name, service_changes);
-    for kind in KINDS {
+    // The history only repeats what has happened.
+    for kind in KINDS.iter().filter(|kind| kind.name != HistoryPage::KIND) {
         let changes = new.resources().changes(old.resources(), kind.name);
         events.add(kind.name, changes, |stored| &stored.raw.metadata.name, resource_changes);
     }

@@ -16,13 +16,16 @@ use crate::state::State;
 use crate::{cluster_volume, edit, reservation, usage, validate, volume, volume_move, volume_standby};
 use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::ingress_config::IngressConfig;
+use gantry_model::team::team_of;
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
 use gantry_resources::backup_config::BackupConfig;
 use gantry_resources::backup_history::BackupHistory;
 use gantry_resources::catalog::Catalog;
 use gantry_resources::certificate::Certificate;
+use gantry_resources::channel::Channel;
 use gantry_resources::git_repository::GitRepository;
+use gantry_resources::history::HistoryPage;
 use gantry_resources::node_pool::NodePool;
 use gantry_resources::node_rollout::NodeRollout;
 use gantry_resources::rebalance::Rebalance;
@@ -47,9 +50,11 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<BackupHistory>(),
     Kind::new::<Catalog>(),
     Kind::new::<Certificate>(),
+    Kind::new::<Channel>(),
     Kind::new::<ClusterVolume>(),
     Kind::new::<FaultPolicy>(),
     Kind::new::<GitRepository>(),
+    Kind::new::<HistoryPage>(),
     Kind::new::<IngressConfig>(),
     Kind::new::<Window>(),
     Kind::new::<NodePool>(),
@@ -123,6 +128,30 @@ impl Admission for DisasterRecovery {
 impl Admission for Catalog {}
 
 impl Admission for GitRepository {}
+
+impl Admission for HistoryPage {
+    const IS_MANAGED: bool = true;
+}
+
+impl Admission for Channel {
+    fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        /// Each channel has its own copy of the events that it has not sent yet.
+        const MAX_PER_TEAM: usize = 25;
+        let (name, secret, team) = (&new.metadata.name, &new.spec.secret, team_of(&new.metadata.labels));
+        if !secret.is_empty() && state.secret_named(secret).is_none() {
+            return error::spec(format!(
+                "invalid channel {name}: secret {secret} does not exist. Create it with `gantry secret create`"
+            ));
+        }
+        let own = state.resources().all::<Self>().filter(|it| team_of(&it.metadata.labels) == team);
+        if old.is_none() && own.count() > MAX_PER_TEAM {
+            return error::spec(format!(
+                "cannot create channel {name}: the limit is {MAX_PER_TEAM} channels"
+            ));
+        }
+        Ok(Vec::new())
+    }
+}
 
 impl Admission for NodePool {
     fn admit(_: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {

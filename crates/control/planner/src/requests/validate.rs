@@ -52,7 +52,8 @@ fn needed_by_releases(kind: &str, name: &str, users: &[User]) -> Option<String> 
         | User::Rollback(_)
         | User::Move(_)
         | User::Reservation(_)
-        | User::GitRepository(_) => None,
+        | User::GitRepository(_)
+        | User::Channel(_) => None,
     });
     let releases = Vec::from_iter(releases.collect::<BTreeSet<_>>()).join(" ");
     (!releases.is_empty()).then(|| {

@@ -20,7 +20,7 @@ pub use view::{quota_status, quota_statuses};
 
 use crate::error::ValidationError;
 use crate::state::State;
-use gantry_model::team::team_of;
+use gantry_model::team::{DEFAULT_TEAM, team_of};
 use gantry_rbac::Operation;
 use gantry_rbac::record::{RecordType, Team};
 use gantry_rbac::team::Allowance;
@@ -31,6 +31,11 @@ use gantry_resources::removal::Removal;
 pub(crate) fn may_use(state: &State, team: &str, operation: &Operation<'_>) -> bool {
     operation.team() == Some(team)
         || record(state, team).is_some_and(|team| Allowance::new(team).covers(operation))
+}
+
+/// Returns whether a team exists. The default team always does.
+pub(crate) fn exists(state: &State, team: &str) -> bool {
+    team == DEFAULT_TEAM || record(state, team).is_some()
 }
 
 fn record<'s>(state: &'s State, team: &str) -> Option<&'s Team> {

@@ -24,7 +24,9 @@ use gantry_model::time::Time;
 use gantry_resources::Resource as _;
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::backup_history::BackupHistory;
+use gantry_resources::channel::Channel;
 use gantry_resources::git_repository::GitRepository;
+use gantry_resources::history::HistoryPage;
 use gantry_resources::node_pool::NodePool;
 use gantry_resources::recovery::DisasterRecovery;
 use gantry_resources::release::Release;
@@ -44,7 +46,7 @@ pub type Users = BTreeMap<String, User>;
 /// The wire form of [`Users`], with descriptions such as `service web`.
 pub type Descriptions = BTreeMap<String, String>;
 
-/// A service, job, rollback target, volume move, reservation or Git repository that needs an object.
+/// A service, job, rollback target, volume move, reservation, Git repository or channel that needs an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum User {
     /// The service with this name, whether or not it has tasks.
@@ -59,6 +61,8 @@ pub enum User {
     Reservation(String),
     /// The Git repository with this name.
     GitRepository(String),
+    /// The notification channel with this name.
+    Channel(String),
     /// A service in an application release that is retained for rollback.
     Release {
         /// The name of the release.
@@ -71,7 +75,7 @@ pub enum User {
 }
 
 impl User {
-    /// Returns the name of the service, job, move, reservation or repository.
+    /// Returns the name of the service, job, move, reservation, repository or channel.
     pub fn service(&self) -> &str {
         match self {
             Self::Service(service)
@@ -80,6 +84,7 @@ impl User {
             | Self::Move(service)
             | Self::Reservation(service)
             | Self::GitRepository(service)
+            | Self::Channel(service)
             | Self::Release { service, .. } => service,
         }
     }
@@ -104,7 +109,8 @@ impl User {
             | Self::Job(_)
             | Self::Move(_)
             | Self::Reservation(_)
-            | Self::GitRepository(_) => true,
+            | Self::GitRepository(_)
+            | Self::Channel(_) => true,
             Self::Rollback(_) => false,
             Self::Release { application, .. } => state.services_of_stack(application).next().is_some(),
         }
@@ -119,6 +125,7 @@ impl fmt::Display for User {
             Self::Move(_) => "the move of volume",
             Self::Reservation(_) => "reservation",
             Self::GitRepository(_) => "Git repository",
+            Self::Channel(_) => "channel",
             Self::Rollback(_) => "a rollback of",
             Self::Release { .. } => "a release of",
         };
@@ -240,8 +247,10 @@ pub fn secret(state: &State, secret: &Secret) -> impl Iterator<Item = User> {
         .resources()
         .all::<GitRepository>()
         .filter(|it| it.spec.secrets().any(|name| *name == secret.spec.name || name == secret.id.as_str()));
+    let channels = state.resources().all::<Channel>().filter(|it| it.spec.secret == secret.spec.name);
     object_users(state, &secret.spec.labels, secret.created_at, refers)
         .chain(repositories.map(|it| User::GitRepository(it.metadata.name.clone())))
+        .chain(channels.map(|it| User::Channel(it.metadata.name.clone())))
 }
 
 /// Returns the users of a config, services and jobs first.
@@ -480,8 +489,10 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
     !bound.id.is_empty() && data_id(node, name) == Some(bound.id.as_str())
 }
 
-/// The kinds of resources that describe where data and machines are. A restore keeps their current values.
-pub const KEPT_KINDS: [&str; 8] = [
+/// The kinds of resources that describe where data and machines are, and what has happened. A restore keeps
+/// their current values.
+pub const KEPT_KINDS: [&str; 9] = [
+    HistoryPage::KIND,
     DisasterRecovery::KIND,
     BackupHistory::KIND,
     Volume::KIND,

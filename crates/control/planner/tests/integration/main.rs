@@ -11,6 +11,7 @@ mod disk;
 mod failure_detector;
 mod fleet;
 mod handover;
+mod history;
 mod image_distribution;
 mod job_chaos;
 mod jobs;

@@ -1,15 +1,24 @@
-//! Handlers for `GET /gantry/alerts` and `GET /gantry/status`, which report this node's alerts and health. If
-//! this node is a manager, the responses also cover the cluster.
+//! The alerts and the health of this node or the cluster, and the timeline.
 
+use super::settings::state;
 use crate::daemon::Shared;
 use crate::routing::Routes;
+use gantry_api::time::parse_bound;
 use gantry_auth::Principal;
-use gantry_endpoints::monitoring::{Alert, GetStatus, ListAlerts, OverallStatus, StatusReport};
+use gantry_endpoints::monitoring::{
+    Alert, GetStatus, GetTimeline, ListAlerts, OverallStatus, StatusReport, Timeline,
+};
 use gantry_http_server::ApiError;
+use gantry_model::history::{Event, EventType};
 use gantry_rbac::{Kind, Operation, Verb};
 
+/// The kinds of objects that an alert with an owner can be about.
+const OWNED_KINDS: [Kind; 3] = [Kind::Service, Kind::Job, Kind::Container];
+/// The number of events in a timeline, unless the client asks for another.
+const DEFAULT_LIMIT: usize = 1000;
+
 pub(super) fn routes() -> Routes {
-    Routes::default().endpoint(alerts).endpoint(status)
+    Routes::default().endpoint(alerts).endpoint(status).endpoint(timeline)
 }
 
 /// Returns whether the principal sees alerts and charts only for the workloads that it may read.
@@ -22,8 +31,7 @@ pub(super) fn is_filtered(principal: &Principal) -> Result<bool, ApiError> {
 }
 
 fn is_visible(principal: &Principal, Alert { about, owner, .. }: &Alert) -> bool {
-    let kinds = [Kind::Service, Kind::Job, Kind::Container];
-    owner.as_ref().is_some_and(|labels| kinds.iter().any(|kind| principal.sees(*kind, about, labels)))
+    owner.as_ref().is_some_and(|labels| OWNED_KINDS.iter().any(|kind| principal.sees(*kind, about, labels)))
 }
 
 async fn alerts(daemon: Shared, principal: Principal, _: ListAlerts) -> Result<Vec<Alert>, ApiError> {
@@ -44,4 +52,35 @@ async fn status(daemon: Shared, principal: Principal, _: GetStatus) -> Result<St
         report.cluster = None;
     }
     Ok(StatusReport { is_filtered, ..report })
+}
+
+async fn timeline(daemon: Shared, principal: Principal, request: GetTimeline) -> Result<Timeline, ApiError> {
+    let (is_filtered, state, now) = (is_filtered(&principal)?, state(&daemon).await?, daemon.cluster.now());
+    let since = parse_bound(request.since.as_deref().unwrap_or_default(), now)?;
+    let until = parse_bound(request.until.as_deref().unwrap_or_default(), now)?;
+    let types: Result<Vec<EventType>, _> = request.types.iter().map(|it| it.parse()).collect();
+    let types = types.map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let selected = gantry_planner::history::all(&state, now).filter(|event| {
+        request.application.as_ref().is_none_or(|name| *name == event.application)
+            && (types.is_empty() || types.contains(&event.r#type))
+            && since.is_none_or(|since| since <= event.end())
+            && until.is_none_or(|until| event.time <= until)
+            && sees_event(&principal, is_filtered, event)
+    });
+    let mut events = Vec::from_iter(selected);
+    events.sort_by_key(|event| (event.time, event.end()));
+    let omitted = events.len().saturating_sub(request.limit.unwrap_or(DEFAULT_LIMIT));
+    Ok(Timeline { events: events[omitted..].iter().copied().cloned().collect(), omitted })
+}
+
+fn sees_event(principal: &Principal, is_filtered: bool, event: &Event) -> bool {
+    let Some(labels) = event.owner_labels() else { return !is_filtered };
+    let sees = |kind, name: &str| principal.sees(kind, name, &labels);
+    match event.r#type {
+        EventType::Alert => !is_filtered || OWNED_KINDS.iter().any(|kind| sees(*kind, &event.about)),
+        EventType::Backup | EventType::Restart => sees(Kind::Service, &event.about),
+        // The message may name any service of the application, or of the team.
+        EventType::Deployment | EventType::Node if event.application.is_empty() => sees(Kind::Service, "*"),
+        EventType::Deployment | EventType::Node => sees(Kind::Service, &format!("{}_*", event.application)),
+    }
 }

@@ -15,6 +15,7 @@ use gantry_model::ingress_config::IngressConfig;
 use gantry_planner::State;
 use gantry_planner::kinds::{self, KINDS, Kind, PutMode};
 use gantry_rbac::{Operation, Verb};
+use gantry_resources::channel::Channel;
 use gantry_resources::git_repository::GitRepository;
 use gantry_resources::ingress_config::redact_middlewares;
 use gantry_resources::release::Release;
@@ -65,6 +66,10 @@ fn redacted(principal: &Principal, kind: &Kind, resource: &RawResource) -> RawRe
     if kind.name == GitRepository::KIND && !sees_logs(principal, &resource.metadata) {
         let environments = resource.status.get_mut("Environments").and_then(|it| it.as_array_mut());
         environments.into_iter().flatten().for_each(|it| it["Log"] = "You may not read the logs.\n".into());
+    }
+    // Whoever may read a channel need not be allowed to see all of its events.
+    if let Some(status) = resource.status.as_object_mut().filter(|_| kind.name == Channel::KIND) {
+        status.remove("Queue");
     }
     if kind.name == Release::KIND {
         filter_release(principal, &mut resource);
@@ -161,6 +166,8 @@ async fn put(
     };
     if kind.name == GitRepository::KIND {
         gantry_git::admit(&daemon.authorizer, &principal, &state, &mut resource)?;
+    } else if kind.name == Channel::KIND {
+        super::channels::admit(&daemon, &principal, &state, &mut resource)?;
     } else {
         require_for_resource(&principal, verb, kind, &resource.metadata)?;
     }

@@ -3,10 +3,11 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import { noMonitoring, noSystem, read } from "./api";
-import { reachable } from "./live";
-import type { Charts } from "./schema";
+import { reachable, services } from "./live";
+import { logsAround, logsOf, pageWithLogs, type Period, periodOf } from "./period";
+import type { Charts, TimelineEvent } from "./schema";
 import { Card, usePolled } from "./ui";
-import { bytes, percent } from "./words";
+import { bytes, dateTime, percent } from "./words";
 
 interface Line {
   label: string;
@@ -29,6 +30,8 @@ interface Scale {
   unit: (value: number) => string;
   /** Minimum y-axis range, so that tiny values do not look large. */
   least: number;
+  /** Whether the caption shows the sum of the lines, which is the default, or the first line. */
+  isSum?: boolean;
 }
 
 interface Kind extends Scale {
@@ -36,8 +39,52 @@ interface Kind extends Scale {
   names: (keyof Charts)[];
 }
 
-/** Plots lines over `times`, in Unix seconds. The caption shows the sum of the lines. */
-export function Chart({ kind: { title, unit, least }, times, lines, span }: { kind: Scale; times: number[]; lines: Line[]; span: string }) {
+/** Polls the deployments and alerts of the current page's application or service, or else the alerts of the cluster. */
+export function useMarks(span: string, service?: string): TimelineEvent[] {
+  const [kind, id = ""] = pageWithLogs() ?? [];
+  const own = service ? [...services.value.values()].find((one) => one.Name === service) : kind === "services" ? services.value.get(id) : undefined;
+  const application = kind === "applications" ? id : own?.Application;
+  const query = { since: `${SPANS[span]}s`, type: ["alert", "deployment"], ...(application && { application }) };
+  const [answer] = usePolled(async (signal) => (noMonitoring.value ? undefined : read("here", "GetTimeline", query, signal)), 10_000, span, application);
+  return answer?.Events.filter((event) => application || (own ? event.About === own.Name : !event.Team)) ?? [];
+}
+
+/** Lists the marks of the charts, for those who cannot see them or cannot drag. */
+export function Marks({ of }: { of: TimelineEvent[] }) {
+  const page = pageWithLogs();
+  return (
+    <>
+      {of.length > 0 && (
+        <ul class="legend" aria-label="Marked events">
+          {of.slice(-MOST).map((event, place) => {
+            const text = `${dateTime(event.Time).slice(11, 16)} ${event.Rule ?? (event.Release ? `release ${event.Release}` : "deployment")}${event.Rule ? "" : ` ${event.Status}`}`;
+            return <li key={place} title={event.Message}><span class={`mark ${event.Type}`} /> {page ? <a href={logsAround(page, event)}>{text}</a> : text}</li>;
+          })}
+        </ul>
+      )}
+      {page && <p class="quiet">Drag across a chart to open the logs of that period.</p>}
+    </>
+  );
+}
+
+interface ChartProps {
+  kind: Scale;
+  /** Unix seconds at regular intervals. */
+  times: number[];
+  lines: Line[];
+  span: string;
+  marks: TimelineEvent[];
+  /** Periods for which a part of the data is missing. */
+  partial?: Period[];
+}
+
+/** Plots lines over time. `null` is a gap. */
+export function Chart({ kind: { title, unit, least, isSum = true }, times, lines, span, marks, partial = [] }: ChartProps) {
+  const bands = useRef<[colour: string, alpha: number, period: Period][]>([]);
+  bands.current = [
+    ...partial.map((period): [string, number, Period] => ["--quiet", 0.2, period]),
+    ...marks.map((event): [string, number, Period] => (event.Type === "alert" ? ["--bad", 0.15, periodOf(event)] : ["--text", 0.6, [periodOf(event)[0], 0]])),
+  ];
   const place = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>();
   const [pointed, setPointed] = useState<number | null>();
@@ -52,15 +99,33 @@ export function Chart({ kind: { title, unit, least }, times, lines, span }: { ki
     };
     const axis = { stroke: colour("--quiet"), grid: { stroke: colour("--edge"), width: 1 }, ticks: { show: false } };
     const now = () => Date.now() / 1000;
+    const fills = Object.fromEntries(["--quiet", "--bad", "--text"].map((name) => [name, colour(name)]));
+    const drawBands = (plot: uPlot) => {
+      const { ctx, bbox: { left, top, width, height } } = plot;
+      ctx.save();
+      for (const [name, alpha, period] of bands.current) {
+        const [from = 0, to = 0] = period.map((time) => Math.min(plot.valToPos(time, "x", true), left + width));
+        if (Math.max(from, to) < left) continue;
+        [ctx.fillStyle, ctx.globalAlpha] = [fills[name] ?? "", alpha];
+        ctx.fillRect(Math.max(from, left), top, Math.max(to - Math.max(from, left), devicePixelRatio), height);
+      }
+      ctx.restore();
+    };
+    const openLogs = (plot: uPlot) => {
+      const [page, { left, width }] = [pageWithLogs(), plot.select];
+      if (page && width > 0) location.hash = logsOf(page, [plot.posToVal(left, "x"), plot.posToVal(left + width, "x")]);
+    };
+    // A line needs two values.
+    const isolated = ({ data }: uPlot, series: number) => [...data[0].keys()].filter((at) => data[series]?.[at] != null && data[series][at - 1] == null && data[series][at + 1] == null);
     plot.current = new uPlot(
       {
         width: box.clientWidth,
         height: HEIGHT,
-        cursor: { y: false },
+        cursor: { y: false, drag: { x: pageWithLogs() !== undefined, setScale: false, dist: 4 } },
         legend: { show: false },
         series: [
           {},
-          ...lines.map((_, place) => ({ stroke: colour(colourOf(place)), dash: dashOf(place), width: 1.5, points: { show: false }, spanGaps: true })),
+          ...lines.map((_, place) => ({ stroke: colour(colourOf(place)), dash: dashOf(place), width: 1.5, points: { show: false, size: 3, filter: isolated } })),
         ],
         scales: {
           // Zoom in on short histories, which would otherwise be a dot at the edge of the chart.
@@ -71,7 +136,7 @@ export function Chart({ kind: { title, unit, least }, times, lines, span }: { ki
           { ...axis, size: 28, space: 55, incrs: [120, 300, 600, 900, 1_800, 3_600, 7_200, 14_400, 21_600], values: (_, times) => times.map((time) => CLOCK.format(time * 1000)) },
           { ...axis, size: 68, values: (_, values) => values.map((value) => (value === 0 ? "0" : unit(value))) },
         ],
-        hooks: { setCursor: [(plot) => setPointed(plot.cursor.idx)] },
+        hooks: { setCursor: [(plot) => setPointed(plot.cursor.idx)], drawAxes: [drawBands], setSelect: [openLogs] },
       },
       [times, ...lines.map((line) => line.values)],
       box,
@@ -87,7 +152,7 @@ export function Chart({ kind: { title, unit, least }, times, lines, span }: { ki
   useEffect(() => plot.current?.setData([times, ...lines.map((line) => line.values)]), [times]);
   const at = ({ values }: Line) => (pointed == null ? values.findLast((value) => value !== null) : values[pointed]);
   const shown = (value: number | null | undefined) => (value == null ? "–" : unit(value));
-  const known = lines.map(at).filter((value) => value != null);
+  const known = lines.slice(0, isSum ? undefined : 1).map(at).filter((value) => value != null);
   const sum = shown(known.length > 0 ? known.reduce((sum, value) => sum + value, 0) : null);
   return (
     <figure class="chart">
@@ -138,10 +203,34 @@ const KINDS: Kind[] = [
   { title: "Volume size", names: ["Size"], unit: bytes, least: 1_000 },
 ];
 
-/** Returns a lookup of values at multiples of `step`. Busy nodes sample less often, so values carry forward for two steps. */
-export function aligned(times: number[], values: number[], step: number): (time: number) => number | undefined {
-  const at = new Map(times.map((time, place) => [Math.round(time / step) * step, values[place]]));
-  return (time) => at.get(time) ?? at.get(time - step) ?? at.get(time - 2 * step);
+/** Returns the times at which to plot series that were sampled at `sampled`: every step from the first sample to the last. */
+export function grid(sampled: number[][], span: string): number[] {
+  const step = span === "hour" ? 10 : 300;
+  const all = sampled.flatMap((times) => times.slice(0, 1).concat(times.slice(-1))).map((time) => Math.round(time / step));
+  const last = Math.max(...all);
+  const first = Math.max(Math.min(...all), last - (SPANS[span] ?? 0) / step);
+  return all.length > 0 ? Array.from({ length: last - first + 1 }, (_, place) => (first + place) * step) : [];
+}
+
+/** Returns the index of the sample for each time of `grid`, or -1 where one is missing. A busy node samples less often. */
+export function aligned(times: number[], grid: number[]): number[] {
+  const intervals = times.slice(1).map((time, place) => time - (times[place] ?? 0)).sort((a, b) => a - b);
+  const step = (grid[1] ?? 0) - (grid[0] ?? 0);
+  const reach = 0.75 * Math.max(step > 0 ? step : 300, intervals.length > 2 ? intervals[intervals.length >> 1] ?? 0 : 0);
+  let next = 0;
+  return grid.map((time) => {
+    const distance = (place: number) => Math.abs((times[place] ?? Infinity) - time);
+    while (next + 1 < times.length && distance(next + 1) <= distance(next)) next++;
+    return distance(next) <= reach ? next : -1;
+  });
+}
+
+/** Adds up series that `aligned` has given their `places`. The sum is `null` where none of them has a sample. */
+export function summed(parts: { values: number[]; places: number[] }[], grid: number[]): (number | null)[] {
+  return grid.map((_, at) => parts.reduce<number | null>((sum, { values, places }) => {
+    const own = values[places[at] ?? -1];
+    return own === undefined ? sum : (sum ?? 0) + own;
+  }, null));
 }
 
 /** Usage charts for the sources in `of`. `each` provides an optional per-container view. */
@@ -159,13 +248,12 @@ export function Curves({ of, each = [], none = "No data yet. Metrics are collect
     }));
   const key = JSON.stringify(shown);
   const [answer] = usePolled(async (signal) => ({ span, all: await readAll(signal) }), 10_000, span, key);
+  const marks = useMarks(span);
   // Ignore data fetched for a different time range.
   const histories: { label: string; parts: Charts[] }[] | undefined = answer?.span === span ? answer.all : undefined;
   if (refusal) return <Card title="Usage unavailable"><p class="quiet">{refusal}</p></Card>;
   const known = (histories ?? []).filter((one) => one.parts.length > 0);
-  const step = span === "hour" ? 10 : 300;
-  const taken = known.flatMap((one) => one.parts.flatMap((part) => part.Times.map((time: number) => Math.round(time / step) * step)));
-  const times = [...new Set<number>(taken)].sort((a, b) => a - b);
+  const times = grid(known.flatMap((one) => one.parts.map((part) => part.Times)), span);
   const aside = (
     <div class="tools">
       {each.length > 0 && (
@@ -185,13 +273,9 @@ export function Curves({ of, each = [], none = "No data yet. Metrics are collect
   const lines = (names: Kind["names"]): Line[] =>
     having(names).flatMap(({ parts, label }, _, all) =>
       names.map((name) => {
-        const values = parts.map((part) => aligned(part.Times, part[name] ?? [], step));
+        const values = summed(parts.map((part) => ({ values: part[name] ?? [], places: aligned(part.Times, times) })), times);
         const words = [all.length > 1 ? label : "", names.length > 1 || all.length === 1 ? name.toLowerCase() : ""];
-        const sum = (time: number) => values.reduce<number | null>((sum, value) => {
-          const own = value(time);
-          return own === undefined ? sum : (sum ?? 0) + own;
-        }, null);
-        return { label: words.filter(Boolean).join(" "), values: times.map(sum) };
+        return { label: words.filter(Boolean).join(" "), values };
       }),
     );
   return (
@@ -199,9 +283,10 @@ export function Curves({ of, each = [], none = "No data yet. Metrics are collect
       {all.length > MOST && <p class="quiet">Showing the first {MOST} of {all.length}.</p>}
       {known.length === 0 ? <p class="quiet">{histories ? none : "Loading…"}</p> : (
         <div class="charts">
-          {KINDS.filter((kind) => having(kind.names).length > 0).map((kind) => <Chart key={kind.title} kind={kind} times={times} lines={lines(kind.names)} span={span} />)}
+          {KINDS.filter((kind) => having(kind.names).length > 0).map((kind) => <Chart key={kind.title} kind={kind} times={times} lines={lines(kind.names)} span={span} marks={marks} />)}
         </div>
       )}
+      {known.length > 0 && <Marks of={marks} />}
     </Card>
   );
 }

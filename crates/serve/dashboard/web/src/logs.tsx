@@ -4,8 +4,10 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { ask as request, at, connect } from "./api";
 import { nodeName, tasks } from "./live";
 import { isContinued, LEVELS, levelOf, type Level } from "./levels";
+import { chosenPeriod, logsOf, pageWithLogs, type Period } from "./period";
+import { to } from "./route";
 import { Card, Opener, Trouble } from "./ui";
-import { many } from "./words";
+import { dateTime, many } from "./words";
 
 /** Maximum number of lines to keep. Older lines are dropped. */
 const KEPT = 5_000;
@@ -132,6 +134,7 @@ interface Wanted {
   words: string;
   /** Number of levels to show, most severe first; 0 shows all lines. */
   worst: number;
+  period?: Period | undefined;
 }
 
 /** Reads one source: optionally searches its history, then follows it. */
@@ -170,9 +173,10 @@ class Reader {
     });
   }
 
-  /** Searches the entire log, keeping only matches in memory. */
+  /** Searches the entire log or the period, keeping only matches in memory. */
   async search(found: (lines: Line[], searched: number) => void): Promise<void> {
-    const answer = await request(this.address("tail=all"), { signal: this.stop });
+    const { period } = this.wanted;
+    const answer = await request(this.address(`tail=all${period ? `&since=${period[0]}&until=${period[1]}` : ""}`), { signal: this.stop });
     // Resume from the start of the search, by the node's clock, to get lines written in the meantime.
     this.since = String(Date.parse(answer.headers.get("Date") ?? new Date().toISOString()) / 1000 - 1);
     const frames = new Frames(answer.headers.get("Content-Type"));
@@ -249,6 +253,7 @@ export function Logs({ of }: { of: Source[] }) {
   const [error, setError] = useState("");
   const [unsearched, setUnsearched] = useState("");
   const [progress, setProgress] = useState<Search>();
+  const [page, period] = [pageWithLogs(), chosenPeriod()];
   const followed = useRef(true);
   followed.current = isFollowed;
 
@@ -259,8 +264,8 @@ export function Logs({ of }: { of: Source[] }) {
 
   useEffect(() => {
     const stop = new AbortController();
-    const isSearch = words !== "" || worst > 0;
-    const readers = of.map((source) => new Reader(source, { words, worst }, stop.signal));
+    const isSearch = words !== "" || worst > 0 || period !== undefined;
+    const readers = of.map((source) => new Reader(source, { words, worst, period }, stop.signal));
     const show = (lines: Line[]) => {
       const place = box.current;
       if (!place || lines.length === 0) return;
@@ -296,7 +301,7 @@ export function Logs({ of }: { of: Source[] }) {
         state.isOver = true;
         setProgress({ ...state });
       }
-      readers.forEach((reader) => reader.follow(Math.ceil(AT_ONCE / of.length), add, setError));
+      if (!period) readers.forEach((reader) => reader.follow(Math.ceil(AT_ONCE / of.length), add, setError));
     };
     box.current?.replaceChildren();
     setCount(0);
@@ -309,12 +314,19 @@ export function Logs({ of }: { of: Source[] }) {
       stop.abort();
       clearInterval(timer);
     };
-  }, [JSON.stringify(of), words, worst]);
+  }, [JSON.stringify(of), words, worst, String(period)]);
 
   const scrolled = () => {
     const place = box.current;
     if (place) setFollowed(place.scrollHeight - place.scrollTop - place.clientHeight < 30);
   };
+  const bound = (index: 0 | 1, label: string) => page && period && (
+    <input type="datetime-local" step={1} aria-label={label} value={dateTime(period[index] * 1000).replace(" ", "T")} onChange={(event) => {
+      const time = Date.parse(event.currentTarget.value) / 1000;
+      if (time > 0) location.replace(logsOf(page, index === 0 ? [time, period[1]] : [period[0], time]));
+    }} />
+  );
+  const now = () => Date.now() / 1000;
   const aside = (
     <div class="tools">
       <input type="search" placeholder="Search logs" aria-label="Search logs" value={search} onInput={(event) => setSearch(event.currentTarget.value)} />
@@ -324,6 +336,9 @@ export function Logs({ of }: { of: Source[] }) {
         <option value={2}>Warnings and errors</option>
         <option value={1}>Errors</option>
       </select>
+      {bound(0, "Since")}
+      {bound(1, "Until")}
+      {page && <button type="button" onClick={() => (location.hash = period ? to(...page, "log") : logsOf(page, [now() - 3_600, now()]))}>{period ? "Follow" : "Choose a period"}</button>}
       <Opener open={async () => (await import("./download")).askForLogs(of)}>Download</Opener>
     </div>
   );
@@ -333,7 +348,7 @@ export function Logs({ of }: { of: Source[] }) {
       <div class="log" ref={box} onScroll={scrolled} tabIndex={0} role="log" aria-label="Logs" aria-live="off" />
       <p class="quiet">
         <span role="status" aria-busy={progress?.isOver === false}>{progress && `${outcome(progress)} `}</span>
-        {count === 0 && !progress ? "No logs yet." : isFollowed ? "Following logs." : "Scroll to the bottom to follow logs."}
+        {period ? "" : count === 0 && !progress ? "No logs yet." : isFollowed ? "Following logs." : "Scroll to the bottom to follow logs."}
       </p>
     </Card>
   );

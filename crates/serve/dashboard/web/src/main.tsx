@@ -21,6 +21,7 @@ import { ago, quoted } from "./words";
 // Pages that load on demand, which keeps the first page small.
 const Access = lazy(() => import("./pages/access"));
 const Catalog = lazy(() => import("./pages/catalog"));
+const Channels = lazy(() => import("./pages/channels"));
 const Fleet = lazy(() => import("./pages/fleet"));
 const Git = lazy(() => import("./pages/git"));
 const Deploy = lazy(() => import("./pages/deploy"));
@@ -34,6 +35,7 @@ const Nodes = lazy(async () => ({ default: (await import("./pages/nodes")).Nodes
 const RegistryPage = lazy(async () => ({ default: (await import("./pages/registry")).RegistryPage }));
 const SecretPage = lazy(async () => ({ default: (await import("./pages/secrets")).SecretPage }));
 const Secrets = lazy(async () => ({ default: (await import("./pages/secrets")).Secrets }));
+const TimelinePage = lazy(() => import("./pages/timeline"));
 const VolumePage = lazy(async () => ({ default: (await import("./pages/volumes")).VolumePage }));
 const Volumes = lazy(async () => ({ default: (await import("./pages/volumes")).Volumes }));
 
@@ -54,6 +56,8 @@ const PAGES: [string, string, () => ComponentChild][] = [
   ["secrets", "Secrets", () => <Secrets />],
   ["resources", "Resources", () => <Resources />],
   ["access", "Access", () => <Access />],
+  ["notifications", "Notifications", () => <Channels />],
+  ["timeline", "Timeline", () => <TimelinePage />],
   ["events", "Events", () => <Events />],
 ];
 
@@ -74,6 +78,7 @@ function Current() {
   if (kind === "registry" && first) return <RegistryPage key={first} way={first} />;
   if (kind === "secrets" && first) return <SecretPage key={first} kind="secret" id={first} />;
   if (kind === "configs" && first) return <SecretPage key={first} kind="config" id={first} />;
+  if (kind === "timeline" && first) return <TimelinePage key={first} application={first} />;
   if (kind === "deploy") return <Deploy key={first} known={first} />;
   const page = PAGES.find(([name]) => name === kind);
   return <>{page ? page[2]() : <Page title="Not found"><p>This page does not exist.</p></Page>}</>;

@@ -58,12 +58,16 @@ export const PATHS = {
   InspectCatalogResource: "/gantry/resources/catalog/{name}",
   ListCertificateResources: "/gantry/resources/certificate",
   InspectCertificateResource: "/gantry/resources/certificate/{name}",
+  ListChannelResources: "/gantry/resources/channel",
+  InspectChannelResource: "/gantry/resources/channel/{name}",
   ListClusterVolumeResources: "/gantry/resources/cluster-volume",
   InspectClusterVolumeResource: "/gantry/resources/cluster-volume/{name}",
   ListFaultResources: "/gantry/resources/fault",
   InspectFaultResource: "/gantry/resources/fault/{name}",
   ListGitRepositoryResources: "/gantry/resources/git-repository",
   InspectGitRepositoryResource: "/gantry/resources/git-repository/{name}",
+  ListHistoryPageResources: "/gantry/resources/history-page",
+  InspectHistoryPageResource: "/gantry/resources/history-page/{name}",
   ListIngressConfigResources: "/gantry/resources/ingress-config",
   InspectIngressConfigResource: "/gantry/resources/ingress-config/{name}",
   ListMaintenanceWindowResources: "/gantry/resources/maintenance-window",
@@ -109,6 +113,7 @@ export const PATHS = {
   InspectStore: "/gantry/store",
   ListTeams: "/gantry/teams",
   InspectTeam: "/gantry/teams/{name}",
+  GetTimeline: "/gantry/timeline",
   ListTokens: "/gantry/tokens",
   ListUsers: "/gantry/users",
   InspectUser: "/gantry/users/{name}",
@@ -174,12 +179,16 @@ export interface Operations {
   InspectCatalogResource: { parameters: { name: string; }; response: CatalogResource };
   ListCertificateResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CertificateResource> };
   InspectCertificateResource: { parameters: { name: string; }; response: CertificateResource };
+  ListChannelResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ChannelResource> };
+  InspectChannelResource: { parameters: { name: string; }; response: ChannelResource };
   ListClusterVolumeResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ClusterVolumeResource> };
   InspectClusterVolumeResource: { parameters: { name: string; }; response: ClusterVolumeResource };
   ListFaultResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<FaultResource> };
   InspectFaultResource: { parameters: { name: string; }; response: FaultResource };
   ListGitRepositoryResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<GitRepositoryResource> };
   InspectGitRepositoryResource: { parameters: { name: string; }; response: GitRepositoryResource };
+  ListHistoryPageResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<HistoryPageResource> };
+  InspectHistoryPageResource: { parameters: { name: string; }; response: HistoryPageResource };
   ListIngressConfigResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<IngressConfigResource> };
   InspectIngressConfigResource: { parameters: { name: string; }; response: IngressConfigResource };
   ListMaintenanceWindowResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<MaintenanceWindowResource> };
@@ -225,6 +234,7 @@ export interface Operations {
   InspectStore: { parameters: {  }; response: StoreInfo };
   ListTeams: { parameters: {  }; response: Array<TeamView> };
   InspectTeam: { parameters: { name: string; }; response: TeamView };
+  GetTimeline: { parameters: { application?: string; since?: string; until?: string; type?: Array<string>; limit?: number; }; response: Timeline };
   ListTokens: { parameters: { user?: string; }; response: Array<TokenView> };
   ListUsers: { parameters: {  }; response: Array<UserView> };
   InspectUser: { parameters: { name: string; }; response: UserView };
@@ -276,6 +286,11 @@ export type CertificateInput = { HasDnsProvider?: boolean; Server: string; };
 export type CertificateResource = { Kind: "certificate"; Metadata: Metadata; Spec: CertificateInput; Status: CertificateStatus | null; };
 export type CertificateStatus = { AdmittedAt: string | null; ChallengeRecords: Array<ChallengeRecord>; Error: string; Failures: number; NotAfter: string | null; QuotaOwner: string; RetryAt: string | null; Secret: string; };
 export type ChallengeRecord = { CreatedAt: string; Name: string; Value: string; };
+export type ChannelDeploymentsInput = "none" | "failed" | "all";
+export type ChannelInput = { Applications?: Array<string>; Deployments?: ChannelDeploymentsInput; From?: string; Secret?: string; Severity?: SeverityInput | null; Teams?: Array<string>; To?: Array<string>; Type?: ChannelTypeInput; URL?: string; Username?: string; };
+export type ChannelResource = { Kind: "channel"; Metadata: Metadata; Spec: ChannelInput; Status: ChannelStatus | null; };
+export type ChannelStatus = { Attempts: number; Dropped: number; FailingSince: string | null; LastDelivery: Delivery | null; NextAttemptAt: string | null; Queue?: Array<TimelineEvent>; QueuedAt: string | null; };
+export type ChannelTypeInput = "discord" | "email" | "heartbeat" | "ntfy" | "slack" | "telegram" | "webhook";
 export type Charts = { CPU: Array<number>; Memory: Array<number>; Processes: Array<number>; Read: Array<number>; Received: Array<number>; Sent: Array<number>; Size?: Array<number>; Times: Array<number>; Written: Array<number>; };
 export type ClusterSummary = { CompleteServices: number; Nodes: number; ReadyNodes: number; Services: number; StoppedServices: number; };
 export type ClusterVolumeInput = { Driver?: string; DriverOpts?: Record<string, string>; Spec?: ClusterVolumeSpecInput; };
@@ -300,6 +315,7 @@ export type CsiFailure = { Message: string; Operation: CsiOperation; };
 export type CsiOperation = { Action: CsiAction; ID: string; NodeID: string; TaskID?: string | null; Volume: string; };
 export type CsiVolume = { AccessibleTopology: Array<Topology>; CapacityBytes: number; GantryAttachRequired: boolean; VolumeContext: Record<string, string>; VolumeID: string; };
 export type DataSnapshotInput = { ID?: string; IsSetAside?: boolean; Nodes?: Record<string, NodeDataInput>; TakenAt?: string | null; };
+export type Delivery = { Error: string; Time: string; };
 export type DependencyInput = { Condition?: ConditionInput; Optional?: boolean; Restart?: boolean; };
 export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; HasSwapped?: boolean; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; StartedFaults: Array<string>; State: OperationState; Stopped?: Array<string>; Tasks?: Array<string>; User: string; };
 export type DeviceMapping = { CgroupPermissions: string; PathInContainer: string; PathOnHost: string; };
@@ -322,6 +338,10 @@ export type EndpointModeInput = "vip" | "dnsrr";
 export type EndpointSpec = { Mode?: EndpointMode | ""; Ports?: Array<PortConfig>; };
 export type EndpointSpecInput = { Mode?: EndpointModeInput | ""; Ports?: Array<PortConfigInput>; };
 export type EntryPointConfigInput = { AsDefault?: boolean; Middlewares?: Array<string>; Names?: Array<string>; ProxyProtocol?: Array<SubnetInput>; TrustedProxies?: Array<SubnetInput>; };
+export type EventStatus = "firing" | "failed" | "resolved" | "canceled" | "succeeded" | "removed";
+export type EventStatusInput = "firing" | "failed" | "resolved" | "canceled" | "succeeded" | "removed";
+export type EventType = "alert" | "backup" | "deployment" | "node" | "restart";
+export type EventTypeInput = "alert" | "backup" | "deployment" | "node" | "restart";
 export type ExpiredBackups = { Backups: Array<string>; Parts: Array<Array<unknown>>; };
 export type Failure = { Reason: string; RolledBack: boolean; Service: string; Task: string; };
 export type FailureAction = "pause" | "continue" | "rollback";
@@ -358,6 +378,8 @@ export type HandoverTriggerInput = string;
 export type HealthConfig = { Interval?: number; Retries?: number; StartInterval?: number; StartPeriod?: number; Test?: Array<string>; Timeout?: number; };
 export type HealthConfigInput = { Interval?: number; Retries?: number; StartInterval?: number; StartPeriod?: number; Test?: Array<string>; Timeout?: number; };
 export type HealthRow = { Desired: number; Last: number; Lowest: number; SecondsShort: number; Subject: string; };
+export type HistoryPageInput = { Events: Array<TimelineEventInput>; };
+export type HistoryPageResource = { Kind: "history-page"; Metadata: Metadata; Spec: HistoryPageInput; Status: null; };
 export type Hook = { Command: Array<string>; Env?: Array<string>; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type HookInput = { Command?: Array<string>; Env?: Array<string>; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type Hooks = { PostStart?: Array<Hook>; PreStart?: Array<InitContainer>; PreStop?: Array<Hook>; };
@@ -382,6 +404,7 @@ export type JobState = "idle" | "waiting" | "running" | "paused" | "stopped";
 export type JobStep = { Command?: Array<string>; Image?: string; MountsVolumes?: boolean; Retries?: number; TimeoutMillis?: number; };
 export type KeptObject = { Object: ObjectName; User: string | null; };
 export type KindInfo = { Description: string; Kind: string; };
+export type LatencyBucket = { Requests: Array<number>; UpTo: number | null; };
 export type Lifecycle = "swarm" | "compose" | "one-off" | "once";
 export type LifecycleInput = "swarm" | "compose" | "one-off" | "once";
 export type ListeningSocket = { Name: string; Port: Port; };
@@ -522,7 +545,7 @@ export type ResourceRequirementsInput = { Limits?: TaskResourcesInput | null; Me
 export type RestartCondition = "none" | "on-failure" | "any";
 export type RestartConditionInput = "none" | "on-failure" | "any";
 export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
-export type RouteHistory = { ClientErrors: Array<number>; Requests: Array<number>; Route: string; Seconds: Array<number>; ServerErrors: Array<number>; Service: string; Times: Array<number>; };
+export type RouteHistory = { ClientErrors: Array<number>; Latency: Array<LatencyBucket>; Requests: Array<number>; Route: string; ServerErrors: Array<number>; Service: string; Times: Array<number>; };
 export type Run = { Cause: Cause; Due: string; EndedAt: string | null; ID: RunId; Job: string; JobID: string; Needs?: Array<UpstreamRun>; Number: number; Origin: RunId | null; ReadyAt: string; Reason: string; Shards: Array<Shard>; StartedAt: string | null; State: RunState; Tasks: number; Unnotified?: boolean; Version: Version; };
 export type RunId = string;
 export type RunState = "blocked" | "waiting" | "running" | "stopping" | "succeeded" | "failed" | "stopped" | "skipped" | "missed";
@@ -542,6 +565,7 @@ export type ServersTransportInput = { InsecureSkipVerify?: boolean; RootCAs?: Ar
 export type ServiceSpec = { EndpointSpec?: EndpointSpec | null; Labels: Record<string, string>; Mode: { Global?: Empty | null; GlobalJob?: Empty | null; Replicated?: Replicated | null; ReplicatedJob?: ReplicatedJob | null; }; Name: string; Networks?: Array<NetworkAttachmentConfig> | null; RollbackConfig?: UpdateConfig | null; TaskTemplate: TaskSpec; UpdateConfig?: UpdateConfig | null; };
 export type ServiceSpecInput = { EndpointSpec?: EndpointSpecInput | null; Labels?: Record<string, string>; Mode?: { Global?: EmptyInput | null; GlobalJob?: EmptyInput | null; Replicated?: ReplicatedInput | null; ReplicatedJob?: ReplicatedJobInput | null; }; Name?: string; Networks?: Array<NetworkAttachmentConfigInput> | null; RollbackConfig?: UpdateConfigInput | null; TaskTemplate?: TaskSpecInput; UpdateConfig?: UpdateConfigInput | null; };
 export type Severity = "critical" | "warning";
+export type SeverityInput = "critical" | "warning";
 export type Shard = { Attempts?: Array<Attempt>; DoneIn?: number | null; Name: string; NodeID?: string; Parameter?: string; Verdict?: string | null; };
 export type Signature = { Format: string; Signer: string; Signs: string; };
 export type SilenceInput = { Comment?: string; CreatedBy?: string; EndsAt: string; Matcher: string; };
@@ -569,6 +593,9 @@ export type TaskSpecInput = { ContainerSpec?: ContainerSpecInput | null; ForceUp
 export type TeamView = { Allow: Array<Grant>; CreatedAt?: string | null; HasPassword?: boolean | null; Limits: Record<string, number>; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type ThrottleDevice = { Path: string; Rate: number; };
 export type ThrottleDeviceInput = { Path?: string; Rate?: number; };
+export type Timeline = { Events: Array<TimelineEvent>; Omitted: number; };
+export type TimelineEvent = { About: string; Advice?: string; Application?: string; EndedAt?: string | null; IsSilenced?: boolean; Message: string; Node?: string; Release?: number | null; Repeats?: number; Rule?: string; Severity?: Severity | null; Status: EventStatus; Team?: string; Time: string; Type: EventType; };
+export type TimelineEventInput = { About?: string; Advice?: string; Application?: string; EndedAt?: string | null; IsSilenced?: boolean; Message?: string; Node?: string; Release?: number | null; Repeats?: number; Rule?: string; Severity?: SeverityInput | null; Status?: EventStatusInput; Team?: string; Time?: string; Type?: EventTypeInput; };
 export type TmpfsOptions = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };
 export type TmpfsOptionsInput = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };
 export type TokenView = { CreatedAt?: string | null; Description: string; ExpiresAt: string; HasPassword?: boolean | null; Hash?: string; ID: string; Members?: Array<string> | null; Only: Array<Grant>; Path?: string | null; Session: boolean; User: string; Version: number; };

@@ -34,6 +34,9 @@ export function ago(time: string | number | undefined): string {
   return seconds < 5 ? "just now" : `${seconds} seconds ago`;
 }
 
+/** Formats a time, or milliseconds since the epoch, as `2027-01-05 03:00:00` in the local time zone. */
+export const dateTime = (time: string | number) => new Date(time).toLocaleString("sv");
+
 export function many(number: number, one: string, more = `${one}s`): string {
   return `${number} ${number === 1 ? one : more}`;
 }

@@ -48,6 +48,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("CertificateMissing", "A certificate cannot be ordered for a public hostname, for example because `acme-email` is not set, or its order has been pending for 10 minutes"),
     ("AcmeSettingsDiffer", "A manager's ACME settings differ from the leader's"),
     ("ControllerFails", "A controller on the leader has been failing for one minute"),
+    ("ChannelFails", "A notification channel has been unable to deliver its messages for one minute"),
     ("InvalidResource", "A stored resource or a service's labels cannot be parsed"),
     ("InvalidRoute", "A service's routing labels have been invalid for 30 seconds, so its route is disabled"),
     ("HttpErrors", "In the last minute, the percentage of a service's requests that got a 5xx response reached the limit. The alert only fires if there were at least 10 requests. The alert is critical if 50% or more of the requests failed"),

@@ -95,6 +95,9 @@ fn check_unused(
     if let Some(repository) = users.iter().find(|user| matches!(user, User::GitRepository(_))) {
         return spec(format!("{kind} '{name}' is in use by {repository}. See `gantry git update --help`"));
     }
+    if let Some(channel) = users.iter().find(|user| matches!(user, User::Channel(_))) {
+        return spec(format!("{kind} '{name}' is in use by {channel}. See `gantry channel update --help`"));
+    }
     let mut services: Vec<&str> = users.iter().filter(|user| user.is_current()).map(User::service).collect();
     services.sort_unstable();
     match services.as_slice() {

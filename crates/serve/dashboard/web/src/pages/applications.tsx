@@ -15,6 +15,7 @@ import { Happened, isAbout } from "./events";
 import { ServiceList } from "./services";
 
 const Domains = lazy(() => import("./domains"));
+const Timeline = lazy(async () => ({ default: (await import("./timeline")).Timeline }));
 const Releases = lazy(() => import("./releases"));
 
 /** Polls containers created by docker compose, excluding task containers. */
@@ -75,7 +76,7 @@ export function Applications() {
   );
 }
 
-const TABS = ["Parts", "Domains", "Releases", "Log", "Usage", "Events"];
+const TABS = ["Parts", "Domains", "Releases", "Log", "Usage", "Timeline", "Events"];
 
 export function ApplicationPage({ name }: { name: string }) {
   const page = ["applications", name];
@@ -88,8 +89,8 @@ export function ApplicationPage({ name }: { name: string }) {
   if (own.length + containers.length === 0) {
     return <Page kind="Application" title={name}><Trouble text={trouble} /><p>{all ? "This application has no services or containers." : "Loading…"}</p></Page>;
   }
-  // Only services have routes and releases.
-  const tabs = own.length > 0 ? TABS : TABS.filter((name) => name !== "Domains" && name !== "Releases");
+  // Only services have routes, releases and a history.
+  const tabs = own.length > 0 ? TABS : TABS.filter((name) => !["Domains", "Releases", "Timeline"].includes(name));
   const short = (service: Service) => service.Name.replace(`${name}_`, "");
   const called = ({ container }: Member) => container.Names[0]?.slice(1) ?? container.Id;
   return (
@@ -115,6 +116,7 @@ export function ApplicationPage({ name }: { name: string }) {
         ...own.map((service) => ({ way: "here", path: `/services/${service.ID}/logs`, name: short(service), isService: true })),
         ...containers.map((member) => ({ way: member.place.way, path: `/containers/${member.container.Id}/logs`, name: called(member) })),
       ]} />}
+      {tab === "Timeline" && <Timeline application={name} />}
       {tab === "Events" && <Happened is={(event) => own.some((service) => isAbout(service.ID, event)) || applicationOf(event.Actor.Attributes) === name} />}
       {tab === "Usage" && <Curves of={[
         ...own.map((service) => ofService(service.ID, short(service))),

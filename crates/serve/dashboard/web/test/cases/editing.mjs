@@ -60,7 +60,7 @@ export async function observe(page) {
   await tab(page, "Domains");
   await rows(page, "routes", /http:\/\/shop\.test.*[1-9][\d.]*\/s.*% *[\d.]+ ms/).waitFor({ timeout: LONG });
   check(!(await rows(page, "routes", "www.shop.test").innerText()).includes("/s"), "a route has the requests of another");
-  for (const name of [/^Request rate: [\d.]*[1-9]/, /^Errors: [\d.]*[1-9]/, /^Mean latency: \d/]) await curve(page, name);
+  for (const name of [/^Request rate: [\d.]*[1-9]/, /^Errors: [\d.]*[1-9]/, /^Latency: \d/]) await curve(page, name);
   await inspect(page, "domains");
   // Collect enough chart data for a screenshot.
   if (process.env.SCREENSHOTS) await page.waitForTimeout(90_000);
