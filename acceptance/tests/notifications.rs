@@ -6,6 +6,8 @@ use acceptance::docker::Docker;
 use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::suite::{Case, Suite, case, full};
 use acceptance::{fixtures, wait};
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -17,6 +19,7 @@ use std::time::Duration;
 const ONE_NODE: &[Case<Nodes>] = &[
     case("a failed deployment is reported and kept, although another channel hangs", deployment),
     full("ntfy gets a message, and names a wrong password", ntfy).requires(fixtures::micromamba),
+    full("Alertmanager accepts the alerts of a webhook, and its own has the same fields", alertmanager),
     full("an email is sent only with TLS, to a trusted server, with the right password", email),
 ];
 
@@ -193,6 +196,63 @@ fn ntfy(nodes: &Nodes) {
             "Nothing is wrong",
         ],
     );
+}
+
+fn alertmanager(nodes: &Nodes) {
+    let root = fixtures::built_by("alertmanager", |dir| {
+        let script =
+            "mkdir \"$0\" && cd \"$0\" && apt-get download prometheus-alertmanager && dpkg-deb -x ./*.deb .";
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).arg(dir);
+        command
+    });
+    let (cli, receiver, config) = (nodes.cli(1), Receiver::start(nodes), nodes.path("alertmanager.yml"));
+    let receivers = format!("[{{name: ops, webhook_configs: [{{url: 'http://{RECEIVER}/hooks/theirs'}}]}}]");
+    fs::write(&config, format!("{{route: {{receiver: ops, group_wait: 0s}}, receivers: {receivers}}}"))
+        .expect("a file");
+    // Debian's build reads its templates from /usr/share.
+    let mut server = fixtures::with_private_mounts("sh");
+    server.args([
+        "-c",
+        "mount --bind \"$0/usr/share\" /usr/share && exec \"$0/usr/bin/prometheus-alertmanager\" \"$@\"",
+    ]);
+    server.arg(root).args([
+        "--web.listen-address=127.0.0.1:9093",
+        "--cluster.listen-address=",
+        "--config.file",
+    ]);
+    server.arg(config).arg("--storage.path").arg(nodes.path("alertmanager"));
+    let _server = ChildGuard(vec![nodes.spawn_on(1, server)]);
+    cli.ok(&format!("channel create --type webhook --url http://{RECEIVER}/hooks/ours hook"));
+    cli.ok("channel test hook");
+    let body = |path: &str| -> Value {
+        let request = receiver.expect(path);
+        serde_json::from_str(request.split_once('\n').expect("a body").1).expect("JSON")
+    };
+    let ours = body("/hooks/ours");
+    fs::write(nodes.path("alerts.json"), ours["alerts"].to_string()).expect("a file");
+    let post = format!(
+        "curl -sS --fail-with-body --noproxy '*' --json @{} http://127.0.0.1:9093/api/v2/alerts",
+        nodes.path("alerts.json").display()
+    );
+    wait::until("Alertmanager accepts the alerts", WAIT_TIMEOUT, || {
+        let answer = nodes.try_sh(1, &post);
+        wait::that(answer.code == 0, answer.out + &answer.err)
+    });
+    let theirs = body("/hooks/theirs");
+    for pointer in ["", "/alerts/0"] {
+        let fields = |body: &Value| {
+            let object = body.pointer(pointer).and_then(Value::as_object).expect("an object");
+            let fields = object.iter().filter(|(key, _)| *key != "text");
+            Vec::from_iter(fields.map(|(key, value)| (key.clone(), std::mem::discriminant(value))))
+        };
+        assert_eq!(BTreeMap::from_iter(fields(&ours)), BTreeMap::from_iter(fields(&theirs)));
+    }
+    for pointer in
+        ["/version", "/status", "/commonLabels", "/commonAnnotations", "/alerts/0/labels", "/alerts/0/endsAt"]
+    {
+        assert_eq!(ours.pointer(pointer), theirs.pointer(pointer), "{pointer}");
+    }
 }
 
 fn email(nodes: &Nodes) {

@@ -89,7 +89,7 @@ def resources():
     cgroups = output("find", "/sys/fs/cgroup", "-mindepth", "4", "-type", "d").splitlines()
     processes = output("ps", "-eo", "pid=,args=").splitlines()
     return {
-        *(file for file in files if not re.search(r"/images?[/.]|/events\.log$", file)),
+        *(file for file in files if not re.search(r"/images?[/.]|/events\.log$|/gantry/history[^/]*$", file)),
         *cgroups,
         *(process for process in processes if "ps -eo" not in process),
         *Path("/proc/self/mountinfo").read_text().splitlines(),

@@ -115,14 +115,16 @@ pub fn precise_stamp(text: &str) -> String {
 /// Converts a `--since` or `--until` value to a Unix time of the form `seconds.nanoseconds`. Accepts these
 /// formats:
 ///
-/// - An RFC 3339 timestamp, in which the time and the zone are optional.
+/// - An RFC 3339 timestamp, in which the time and the zone are optional. The default zone is UTC.
 /// - A Unix time in seconds.
-/// - A Go duration, which is subtracted from `now`.
+/// - A Go duration or a number of days such as `7d`, which is subtracted from `now`.
 pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
     if text.is_empty() {
         return Ok(String::new());
     }
-    if let Ok(duration) = gantry_model::duration::parse(text.trim_start_matches('-'))
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok());
+    let days = days.map(|days| std::time::Duration::from_hours(u64::from(days) * 24));
+    if let Some(duration) = days.or(gantry_model::duration::parse(text.trim_start_matches('-')).ok())
         && text.ends_with(|c: char| c.is_ascii_alphabetic())
     {
         let nanos = now.as_nanosecond() - duration.as_nanos().cast_signed();
@@ -133,7 +135,7 @@ pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
     }
     let with_time = match text.len() {
         10 => format!("{text}T00:00:00"),
-        _ => text.to_owned(),
+        _ => text.trim_end_matches(" UTC").to_owned(),
     };
     let parsed = with_time.parse::<Timestamp>().or_else(|_| format!("{with_time}Z").parse::<Timestamp>());
     let moment = parsed.map_err(|_| {
@@ -219,6 +221,8 @@ mod tests {
         assert_eq!(parse_since("2024-01-01", now).unwrap(), "1704067200.000000000");
         assert_eq!(parse_since("2024-01-01T00:00:00.5Z", now).unwrap(), "1704067200.500000000");
         assert_eq!(parse_since("1704067200", now).unwrap(), "1704067200");
+        assert_eq!(parse_since("1d", now).unwrap(), "1703980860.000000000");
+        assert_eq!(parse_since("2024-01-01 00:00:00 UTC", now).unwrap(), "1704067200.000000000");
         assert!(parse_since("yesterday", now).is_err());
     }
 

@@ -27,9 +27,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The number of alerts of one node that the history and the channels get.
-pub const MAX_ALERT_REPORTS: usize = 100;
-
 /// Handle for managing this node's cluster membership and for reading and writing cluster state. Clones share
 /// the same state.
 #[derive(Clone)]

@@ -60,6 +60,8 @@ use tonic::transport::Channel;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader waits for a reconnecting agent.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of alerts of one node that the history and the channels get.
+pub const MAX_ALERT_REPORTS: usize = 100;
 
 /// A client, and the leader that it talks to.
 type LeaderConnection = (RemoteManager, ControlClient<Channel>);

@@ -165,8 +165,8 @@ pub struct History {
 }
 
 impl History {
-    /// Loads the history from the daemon's data directory. What cannot be read is left out, because it is only
-    /// chart data.
+    /// Loads the history from the daemon's data directory. What cannot be read is left out, because it is
+    /// only chart data.
     pub fn open(data_root: &Path) -> History {
         let (usage, routes) =
             (Store::open(data_root.join("history")), Store::open(data_root.join("route-history")));

@@ -27,6 +27,7 @@ use gantry_planner::{Ids, State};
 use gantry_resources::Resource;
 use gantry_resources::application::Application;
 use gantry_resources::channel::{Channel, ChannelType, Delivery, is_scoped};
+use gantry_resources::release::Release;
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +120,11 @@ impl Controller for NotificationController {
     /// The other events can wait for the next evaluation. The result of a deployment cannot, because it is
     /// removed with its application.
     fn watches(&self) -> &'static [Watched] {
-        &[Watched::Resource(Application::KIND), Watched::Resource(Channel::KIND)]
+        &[
+            Watched::Resource(Application::KIND),
+            Watched::Resource(Release::KIND),
+            Watched::Resource(Channel::KIND),
+        ]
     }
 
     fn debounce(&self) -> Duration {

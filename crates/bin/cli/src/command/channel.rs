@@ -25,7 +25,8 @@ pub enum Channels {
         #[arg(long = "type", value_name = "TYPE")]
         #[arg(value_parser = ["slack", "discord", "telegram", "ntfy", "email", "webhook", "heartbeat"])]
         r#type: String,
-        /// The team that owns the channel [default: the cluster if you may change its settings, else your team]
+        /// The team that owns the channel [default: the cluster if you may change its settings, else your
+        /// team]
         #[arg(long, value_name = "TEAM")]
         owner: Option<String>,
         /// The settings.

@@ -30,7 +30,7 @@ pub struct Arguments {
     /// Show events before a timestamp or relative time (e.g., 42m)
     #[arg(long)]
     until: Option<String>,
-    /// The application, which may have been removed [default: the whole cluster]
+    /// An application, which may have been removed, or a service or node [default: the whole cluster]
     application: Option<String>,
 }
 

@@ -1,8 +1,9 @@
 //! Write operations for resources and the feature version. Managers read resources through
 //! [`Cluster::state`].
 
-use super::{Cluster, MAX_ALERT_REPORTS};
+use super::Cluster;
 use crate::error::{Error, ErrorKind, Result};
+use crate::manager::MAX_ALERT_REPORTS;
 use crate::proto::Payload;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::request::Request;
@@ -40,7 +41,7 @@ impl Cluster {
         self.write(Request::RemoveResource(key)).await.map(drop)
     }
 
-    /// Tells the leader this node's alerts, of which it takes the first [`MAX_ALERT_REPORTS`]. Returns the
+    /// Tells the leader this node's alerts, of which it takes the first 100. Returns the
     /// silences. The caller must apply a timeout.
     ///
     /// # Errors

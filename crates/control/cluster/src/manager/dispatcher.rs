@@ -5,9 +5,9 @@ use super::Manager;
 use super::writes::commit;
 use crate::assignment::{SentAssignment, Update};
 use crate::backend::ProposeError;
-use crate::cluster::MAX_ALERT_REPORTS;
 use crate::error::Error;
 use crate::identity::Subject;
+use crate::manager::MAX_ALERT_REPORTS;
 use crate::proto::dispatcher_server::Dispatcher;
 use crate::proto::{
     Empty, HeartbeatReply, HeartbeatRequest, LogPart, Manager as KnownManager, Payload, SessionMessage,

@@ -1,9 +1,11 @@
 //! Derives the events of deployments, restarts, node losses and backups from two versions of the state.
 
+use crate::application;
 use crate::plan_spec::{BACKUP, RESTORE};
 use crate::resource::Typed;
 use crate::state::State;
 use crate::table::Changed;
+use crate::team;
 use gantry_model::history::{Event, EventStatus, EventType};
 use gantry_model::job::is_transient;
 use gantry_model::node::{Node, NodeState};
@@ -11,19 +13,19 @@ use gantry_model::operation_status::OperationState;
 use gantry_model::plan::PlanState;
 use gantry_model::service::{LABEL_STACK, Service, UpdateState};
 use gantry_model::task::{Task, TaskKind, TaskState};
-use gantry_model::team::owner_labels;
+use gantry_model::team::{owner_labels, team_of};
 use gantry_model::time::Time;
 use gantry_resources::Resource;
-use gantry_resources::application::{Application, DeploymentStatus};
+use gantry_resources::application::{Application, DeploymentStatus, service_key};
 use gantry_resources::backup_config::BackupConfig;
 use gantry_resources::git_repository::{EnvironmentState, GitRepository};
-use gantry_resources::release::Release;
+use gantry_resources::release::{Release, ReleaseState};
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A new leader compares the state with an empty one, and so finds what the last leader may have missed. It
 /// ignores what is older than this, which the history may have dropped already.
-const MAX_AGE: SignedDuration = SignedDuration::from_hours(1);
+pub const MAX_AGE: SignedDuration = SignedDuration::from_hours(1);
 
 /// Returns what has happened between `old` and `new`. Reads only the objects that have changed.
 pub fn between(old: &State, new: &State, now: Timestamp) -> Vec<Event> {
@@ -33,6 +35,12 @@ pub fn between(old: &State, new: &State, now: Timestamp) -> Vec<Event> {
     }
     events.extend(written::<GitRepository>(old, new).filter_map(|(before, it)| failed_commit(before, it)));
     events.extend(written::<BackupConfig>(old, new).filter_map(|(before, it)| state_backup(before, it)));
+    events.extend(written::<Release>(old, new).filter_map(|(before, it)| staged_release(new, before?, it)));
+    // A removal gets the present time, at which its team's name may belong to a new team.
+    let has_same_team = |service: &Service| {
+        let name = team_of(&service.spec.labels);
+        team::created_at(old, name) == team::created_at(new, name)
+    };
     let mut removed = Vec::new();
     for Changed { before, now: after } in new.services().changes(old.services()) {
         let before: Option<&Service> = before.map(|it| &**it);
@@ -41,7 +49,7 @@ pub fn between(old: &State, new: &State, now: Timestamp) -> Vec<Event> {
                 events.extend(update(new, before, service));
                 events.extend([BACKUP, RESTORE].into_iter().filter_map(|name| plan(before, service, name)));
             }
-            None => removed.extend(before.filter(|it| !is_transient(&it.spec))),
+            None => removed.extend(before.filter(|it| !is_transient(&it.spec) && has_same_team(it))),
         }
     }
     events.extend(by_owner(removed).map(|(labels, names)| {
@@ -104,7 +112,8 @@ fn by_owner<'s>(
     groups.into_iter().map(|(labels, names)| (labels, Vec::from_iter(names).join(", ")))
 }
 
-fn deployments(
+/// Returns the deployments that have ended since `before`, or without it, the last one that has ended.
+pub fn deployments(
     state: &State,
     before: Option<Typed<'_, Application>>,
     application: Typed<'_, Application>,
@@ -116,6 +125,16 @@ fn deployments(
     let new =
         application.status.deployments.iter().filter(|it| it.state.has_ended() && it.generation > known);
     new.filter_map(|it| deployment(state, application, it)).collect()
+}
+
+/// Returns the deployment of a release whose blue-green or canary updates have just ended.
+fn staged_release(state: &State, before: Typed<'_, Release>, release: Typed<'_, Release>) -> Option<Event> {
+    let has_ended = before.status.state == ReleaseState::Staged && release.status.state.is_final();
+    let name = release.metadata.labels.get(LABEL_STACK).filter(|_| has_ended)?;
+    let application = state.resources().get::<Application>(name)?;
+    let own = application.status.deployments.iter().find(|it| it.release == Some(release.spec.number))?;
+    let event = deployment(state, application, own)?;
+    Some(Event { ended_at: event.ended_at.max(release.metadata.updated_at.map(Time::timestamp)), ..event })
 }
 
 fn deployment(
@@ -134,7 +153,21 @@ fn deployment(
         Some(number) => format!("The deployment of release {number} of {name} {origin}"),
         None => format!("A deployment of {name} {origin}"),
     };
+    let services = || application::services(state, name);
+    let is_staged =
+        source.is_some_and(|it| !it.status.state.is_final()) && services().any(|it| it.awaits_promotion());
+    let stopped = services().filter(|it| it.spec.is_stopped()).map(|it| service_key(&it.spec));
+    let stopped =
+        Vec::from_iter(stopped.filter(|key| release.is_none() && changed.iter().any(|it| it == key)));
     let (result, message) = match deployment.state {
+        OperationState::Succeeded if is_staged => return None,
+        OperationState::Succeeded if source.is_some_and(|it| it.status.state == ReleaseState::Aborted) => {
+            (EventStatus::Canceled, format!("{subject} was aborted before its promotion."))
+        }
+        OperationState::Succeeded if !stopped.is_empty() => (
+            EventStatus::Succeeded,
+            format!("These services of {name} were stopped by {user}: {}.", stopped.join(", ")),
+        ),
         OperationState::Succeeded if !changed.is_empty() => {
             let changed = Vec::from_iter(changed.iter().map(String::as_str)).join(", ");
             (EventStatus::Succeeded, format!("{subject} has succeeded. Changed services: {changed}."))
@@ -152,16 +185,16 @@ fn deployment(
             format!("{subject} has failed: {}.", deployment.reason().trim_end_matches('.')),
         ),
     };
+    let next = status.deployments.iter().find(|it| it.generation > deployment.generation);
+    let end = next.map(|it| it.started_at).or(metadata.updated_at.map(Time::timestamp))?;
     let task = deployment.failures.iter().map(|it| &it.task).find(|it| !it.is_empty());
-    let advice = match task {
-        Some(task) => format!("Check the log with `gantry service logs --tail 50 {task}`"),
+    let advice = match task.and_then(|it| state.task(it)) {
+        Some(task) => log_advice(task, end),
         None if result == EventStatus::Failed => {
             format!("Check the services with `gantry stack ps --no-trunc {name}`")
         }
         None => String::new(),
     };
-    let next = status.deployments.iter().find(|it| it.generation > deployment.generation);
-    let end = next.map(|it| it.started_at).or(metadata.updated_at.map(Time::timestamp))?;
     let event = event(EventType::Deployment, result, name, (*started_at, end), message);
     Some(Event { release: *release, advice, ..event }.owned_by(&metadata.labels))
 }
@@ -201,7 +234,7 @@ fn update(state: &State, before: Option<&Service>, service: &Service) -> Option<
         UpdateState::Completed => (EventStatus::Succeeded, "was updated"),
         // Only an automatic rollback leaves no previous spec.
         UpdateState::RollbackCompleted if service.previous_spec.is_some() => {
-            (EventStatus::Succeeded, "was rolled back")
+            (EventStatus::Canceled, "was rolled back")
         }
         UpdateState::RollbackCompleted => (EventStatus::Failed, "has failed to update, and was rolled back"),
         UpdateState::Paused | UpdateState::RollbackPaused => (EventStatus::Failed, "has failed to update"),
@@ -262,8 +295,16 @@ fn restart(state: &State, task: &Task) -> Option<Event> {
         (&service.spec.name, state.hostname(&task.node_id), task.status.err.trim_end_matches('.'));
     let message = format!("A container of service {name} has failed on node {node}: {error}.");
     let event = event(EventType::Restart, EventStatus::Failed, name, (time, time), message);
-    let advice = format!("Check the log with `gantry service logs --tail 50 {}`", task.id);
-    Some(Event { advice, ..event }.owned_by(&service.spec.labels))
+    Some(Event { advice: log_advice(task, time), ..event }.owned_by(&service.spec.labels))
+}
+
+/// Returns a command that shows why a task has failed by `end`, and that works after the task is gone.
+fn log_advice(task: &Task, end: Timestamp) -> String {
+    /// Allows for the difference between the clocks of the cluster and of a node.
+    const MARGIN: SignedDuration = SignedDuration::from_secs(2);
+    let (since, until) = (task.created_at.map_or(end, Time::timestamp) - MARGIN, end + MARGIN);
+    let name = &task.service_name;
+    format!("Check the log with `gantry service logs --since {since:.0} --until {until:.0} --tail 50 {name}`")
 }
 
 /// Returns an event for each application that had containers on a node. The cluster has the alert.

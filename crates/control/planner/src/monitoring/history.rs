@@ -13,8 +13,10 @@ use super::pages::{Editor, Owner, Pages, owner};
 use crate::change::Change;
 use crate::ids::Ids;
 use crate::state::State;
+use crate::team;
 use gantry_model::history::{Event, EventStatus, EventType};
 use gantry_model::id::ResourceId;
+use gantry_resources::application::Application;
 use gantry_resources::git_repository::GitRepository;
 use gantry_resources::history::HistoryPage;
 use jiff::{SignedDuration, Timestamp};
@@ -28,7 +30,26 @@ const MAX_OWNERS: usize = 50;
 /// Returns the events that have not expired, in arbitrary order.
 pub fn all(state: &State, now: Timestamp) -> impl Iterator<Item = &Event> {
     let stored = state.resources().all::<HistoryPage>().flat_map(|page| &page.spec.events);
-    stored.filter(move |event| now.duration_since(event.end()) <= RETENTION)
+    stored.filter(move |event| now.duration_since(event.end()) <= RETENTION && has_owner(state, event))
+}
+
+/// Returns false if the event's team has been removed. A later team with the same name must not get it.
+fn has_owner(state: &State, event: &Event) -> bool {
+    event.team.is_empty()
+        || team::exists(state, &event.team)
+            && team::created_at(state, &event.team).is_none_or(|time| time <= event.end())
+}
+
+/// Returns whether the result of an application's last deployment is still to be recorded. It is lost if the
+/// application is removed before that.
+pub fn is_behind(state: &State, application: &str, now: Timestamp) -> bool {
+    let stored = state.resources().get::<Application>(application);
+    let mut last =
+        stored.into_iter().flat_map(|it| events::deployments(state, None, it)).map(Event::sanitized);
+    last.any(|event| {
+        now.duration_since(event.end()) < events::MAX_AGE
+            && !all(state, now).any(|it| it.application == application && covers(it, &event))
+    })
 }
 
 /// Returns the names of the applications that are previews of Git branches.
@@ -79,11 +100,10 @@ impl Recorder {
     pub fn plan(&mut self, state: &State, observation: Observation, now: Timestamp, ids: &mut Ids) -> Step {
         let seen = std::mem::replace(&mut self.seen, state.clone());
         let pages = Pages::new(state);
-        // A later team with the same name must not get the history.
-        let has_team = |team: &str| team.is_empty() || crate::team::exists(state, team);
+        let has_team = |team: &str| team.is_empty() || team::exists(state, team);
         self.unstored.extend(events::between(&seen, state, now));
         self.unstored
-            .retain(|event| has_team(&event.team) && !pages.related(event).any(|it| covers(it, event)));
+            .retain(|event| has_owner(state, event) && !pages.related(event).any(|it| covers(it, event)));
         self.unstored.sort_by_key(|event| event.time);
         let is_evaluated = observation.alerts.is_some();
         if let Some(reports) = observation.alerts {

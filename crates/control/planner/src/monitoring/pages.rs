@@ -51,17 +51,17 @@ impl<'s> Pages<'s> {
 
     /// Returns the stored events that have the same owner as `event`.
     pub fn related<'a>(&'a self, event: &'a Event) -> impl Iterator<Item = &'a Event> {
-        self.of(owner(event)).iter().flat_map(|page| &page.spec.events)
+        self.owned_by(owner(event)).iter().flat_map(|page| &page.spec.events)
     }
 
-    fn of<'a>(&'a self, owner: Owner<'a>) -> &'a [Typed<'a, HistoryPage>] {
+    fn owned_by<'a>(&'a self, owner: Owner<'a>) -> &'a [Typed<'a, HistoryPage>] {
         let owners: &'a BTreeMap<Owner<'a>, Vec<Typed<'a, HistoryPage>>> = &self.0;
         owners.get(&owner).map_or(&[], Vec::as_slice)
     }
 
     /// Starts to edit the history of one owner.
     pub fn edit<'a>(&'a self, owner: Owner<'a>) -> Editor<'a> {
-        Editor { stored: self.of(owner), edited: BTreeMap::new(), added: Vec::new() }
+        Editor { stored: self.owned_by(owner), edited: BTreeMap::new(), added: Vec::new() }
     }
 
     /// Returns the removals of the pages that have expired, or whose team is gone, and of those that exceed

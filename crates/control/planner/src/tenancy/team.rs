@@ -38,6 +38,12 @@ pub(crate) fn exists(state: &State, team: &str) -> bool {
     team == DEFAULT_TEAM || record(state, team).is_some()
 }
 
+/// Returns when a team was created, which tells it from an earlier team with the same name. Returns `None` for
+/// the default team, and if there is no such team.
+pub(crate) fn created_at(state: &State, name: &str) -> Option<jiff::Timestamp> {
+    state.rbac().get(&Team::key(name)).filter(|_| name != DEFAULT_TEAM).map(|entry| entry.created_at)
+}
+
 fn record<'s>(state: &'s State, team: &str) -> Option<&'s Team> {
     Team::from_record(&state.rbac().get(&Team::key(team))?.record)
 }

@@ -61,7 +61,7 @@ async fn timeline(daemon: Shared, principal: Principal, request: GetTimeline) ->
     let types: Result<Vec<EventType>, _> = request.types.iter().map(|it| it.parse()).collect();
     let types = types.map_err(|error| ApiError::bad_request(error.to_string()))?;
     let selected = gantry_planner::history::all(&state, now).filter(|event| {
-        request.application.as_ref().is_none_or(|name| *name == event.application)
+        request.application.as_ref().is_none_or(|name| *name == event.application || *name == event.about)
             && (types.is_empty() || types.contains(&event.r#type))
             && since.is_none_or(|since| since <= event.end())
             && until.is_none_or(|until| event.time <= until)

@@ -1,8 +1,8 @@
 //! Keeps series in a file.
 //!
-//! The file has a header line and records. A record has the name of a series, points of its hour and points of
-//! its day. Numbers are little-endian. The file begins with a record for each series, and every sample appends
-//! another. From time to time it is replaced, so that it does not grow.
+//! The file has a header line and records. A record has the name of a series, points of its hour and points
+//! of its day. Numbers are little-endian. The file begins with a record for each series, and every sample
+//! appends another. From time to time it is replaced, so that it does not grow.
 
 use super::Subject;
 use super::series::{Point, Series};

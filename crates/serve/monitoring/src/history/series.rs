@@ -21,8 +21,8 @@ pub struct Point<const N: usize> {
 #[derive(Debug, Default)]
 pub struct Series<const N: usize> {
     pub hour: VecDeque<Point<N>>,
-    /// The averages of the periods before that of the last sample. The periods follow the clock, so one without
-    /// samples has no point.
+    /// The averages of the periods before that of the last sample. The periods follow the clock, so one
+    /// without samples has no point.
     pub day: VecDeque<Point<N>>,
     /// The number of samples at the end of `hour` that are not on disk.
     pub unsaved: usize,

@@ -21,6 +21,8 @@ pub enum DeliveryError {
     Invalid(&'static str),
     #[error("failed to connect to {0}")]
     Connect(String, #[source] ConnectError),
+    #[error("{0} did not respond with TLS. If it uses plain HTTP, start the URL with http://")]
+    PlainHttp(String),
     #[error("the connection to {0} has failed")]
     Broken(String, #[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("no answer within {0:?}")]

@@ -4,7 +4,7 @@ use super::error::DeliveryError;
 use super::text::{Sender, Text, ordered};
 use base64::Engine;
 use bytes::Bytes;
-use gantry_http_client::{Config, Error, split_login};
+use gantry_http_client::{Config, ConnectError, Error, split_login};
 use gantry_model::history::{Event, EventStatus, EventType};
 use gantry_planner::notification::Message;
 use gantry_resources::channel::{Channel, ChannelType};
@@ -39,6 +39,7 @@ pub async fn send(
     let request = request(message, secret, sender)?;
     let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
     let response = gantry_http_client::send(request, config).await.map_err(|error| match error {
+        Error::Connect { host, source: ConnectError::NotTls { .. } } => DeliveryError::PlainHttp(host),
         Error::Connect { host, source } => DeliveryError::Connect(host, source),
         Error::Broken { source, .. } => DeliveryError::Broken(host.clone(), source),
         Error::Timeout { seconds, .. } => DeliveryError::Timeout(std::time::Duration::from_secs(seconds)),
@@ -137,10 +138,11 @@ fn for_alertmanager(message: &Message, sender: Sender<'_>, text: &str) -> Value 
             ("application", &event.application),
         ];
         let labels = labels.into_iter().filter(|(_, value)| !value.is_empty());
+        let annotations = [("summary", event.message.as_str()), ("description", &event.advice)];
         json!({
             "status": status(event.status == EventStatus::Firing),
             "labels": Value::from_iter(labels),
-            "annotations": {"summary": event.message, "description": event.advice},
+            "annotations": Value::from_iter(annotations.into_iter().filter(|(_, text)| !text.is_empty())),
             "startsAt": event.time.to_string(),
             "endsAt": event.ended_at.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |it| it.to_string()),
             "generatorURL": sender.link(Some(event)).unwrap_or_default(),
@@ -148,6 +150,13 @@ fn for_alertmanager(message: &Message, sender: Sender<'_>, text: &str) -> Value 
         })
     };
     let events = ordered(message);
+    let alerts = Vec::from_iter(events.iter().map(alert));
+    // Receivers build their titles from these.
+    let common = |field: &str| {
+        let first = alerts.first().and_then(|alert| alert[field].as_object()).into_iter().flatten();
+        let shared = first.filter(|(key, value)| alerts.iter().all(|alert| alert[field][key] == **value));
+        Value::from_iter(shared.map(|(key, value)| (key.clone(), value.clone())))
+    };
     json!({
         "version": "4",
         "groupKey": format!("gantry/{}", message.metadata.name),
@@ -155,10 +164,10 @@ fn for_alertmanager(message: &Message, sender: Sender<'_>, text: &str) -> Value 
         "status": status(events.iter().any(|event| event.status == EventStatus::Firing)),
         "receiver": message.metadata.name,
         "groupLabels": {},
-        "commonLabels": {},
-        "commonAnnotations": {},
+        "commonLabels": common("labels"),
+        "commonAnnotations": common("annotations"),
         "externalURL": sender.dashboard_url.unwrap_or_default(),
-        "alerts": Value::from_iter(events.iter().map(alert)),
+        "alerts": alerts,
         "text": text,
     })
 }

@@ -60,8 +60,9 @@ fn describe(event: &Event) -> String {
         Some(0) => format!("at {start}"),
         Some(seconds) => format!("{} from {start}", duration::format(Duration::from_secs(seconds))),
     };
-    let advice = if event.status == EventStatus::Resolved { "" } else { &event.advice };
-    format!("{} ({period})\n{}\n{advice}", heading(event), event.message).trim_end().to_owned()
+    let (past, advice) =
+        if event.status == EventStatus::Resolved { ("Was: ", "") } else { ("", &*event.advice) };
+    format!("{} ({period})\n{past}{}\n{advice}", heading(event), event.message).trim_end().to_owned()
 }
 
 /// A message in plain text.

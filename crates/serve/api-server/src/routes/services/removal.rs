@@ -22,6 +22,7 @@ use gantry_model::secret::DataSpec;
 use gantry_model::team::{TEAM_LABEL, set_team, team_of};
 use gantry_planner::application::removal::{self, Submission};
 use gantry_planner::application::{self};
+use gantry_planner::history;
 use gantry_planner::resource::Typed;
 use gantry_planner::usage::Scope;
 use gantry_planner::validate::ValidationError;
@@ -46,6 +47,7 @@ const DEFAULT_GRACE_PERIOD: u64 = 10;
 const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a dry run waits for the volumes of a node.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub async fn submit(
@@ -105,6 +107,7 @@ pub async fn submit(
         let earlier = removal::unfinished(&state, &name).find(is_repeated).map(|it| it.metadata.name.clone());
         let removal = earlier.clone().unwrap_or_else(|| submission.name());
         if earlier.is_none() {
+            await_history(&daemon, &name).await;
             daemon.cluster.remove_application(submission).await.map_err(|error| match error.kind {
                 ErrorKind::OutOfSequence => out_of_sequence(&state, &name, generation),
                 _ => error.into(),
@@ -117,6 +120,16 @@ pub async fn submit(
     }
     progress.kept.append(&mut certificates);
     Ok(for_client(&principal, progress))
+}
+
+/// Gives the history time to record the last deployment, which a script may remove as soon as it has failed.
+async fn await_history(daemon: &Daemon, name: &str) {
+    let cluster = &daemon.cluster;
+    let is_behind =
+        || cluster.known_state().is_some_and(|state| history::is_behind(&state, name, cluster.now()));
+    let Some(mut changes) = cluster.watch_state() else { return };
+    let recorded = async { while is_behind() && changes.changed().await.is_ok() {} };
+    drop(tokio::time::timeout(HISTORY_TIMEOUT, recorded).await);
 }
 
 /// Asks the nodes that are up which of their volumes a removal would delete and keep.

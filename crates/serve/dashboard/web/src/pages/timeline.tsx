@@ -37,14 +37,14 @@ export function Timeline({ application }: { application?: string }) {
       <>
         {event.Message} {event.Repeats ? `(${event.Repeats + 1} times) ` : ""}{event.IsSilenced && "(silenced) "}
         {event.Status !== "resolved" && <span class="quiet">{event.Advice} </span>}
-        {event.Application && event.Status !== "removed" && <a href={logsAround(["applications", event.Application], event)}>Logs</a>}
       </>,
+      event.Application && <a href={logsAround(["applications", event.Application], event)}>Logs</a>,
     ],
   }));
   return (
     <Card title="Alerts, deployments, restarts, node losses and backups" aside={range}>
       <Trouble text={error} />
-      <List label="timeline" none="Nothing has happened in this period." head={["Time", "Duration", "Event", "State", "About", "Message"]} rows={rows?.reverse()} />
+      <List label="timeline" none="Nothing has happened in this period." head={["Time", "Duration", "Event", "State", "About", "Message", "Details"]} rows={rows?.reverse()} />
       {answer && answer.Omitted > 0 && <p class="quiet">Not shown: {many(answer.Omitted, "earlier event")}. See <code>gantry timeline --until</code>.</p>}
     </Card>
   );
