@@ -11,6 +11,7 @@ mod functions;
 mod grpc;
 mod load_balancer;
 mod node_failure;
+mod ports;
 mod python;
 mod renewal;
 mod smuggling;
@@ -47,6 +48,7 @@ const CASES: &[Case<Nodes>] = &[
 pub fn register(suite: &mut Suite) {
     suite.add("http_ingress", dns_challenges::up, &[dns_challenges::CASES]);
     suite.add("http_ingress", waiting::up, &[waiting::CASES]);
+    suite.add("http_ingress", ports::up, &[ports::CASES]);
     let up = || {
         let setup = Setup::new(3).flags(&["--acme-email=admin@shop.example", "--acme-server", PEBBLE]);
         with_image(setup.up())

@@ -232,6 +232,7 @@ fn router(dir: &Path, certificate: String) -> Result<RouterGuard, String> {
     };
     let id = ServiceId::parse("bench").map_err(|e| e.to_string())?;
     let task = HttpIngressTask {
+        ports: Vec::new(),
         id: TaskId::parse("task").map_err(|e| e.to_string())?,
         node: NodeId::default(),
         addresses: vec![BACKEND_IP],

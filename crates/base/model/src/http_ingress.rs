@@ -13,6 +13,9 @@ use std::net::IpAddr;
 /// Prefixes of routing labels. Traefik's labels are also supported.
 const PREFIXES: [&str; 2] = ["gantry.http.", "traefik."];
 
+/// The label for the container port of all of a service's routes.
+const PORT_LABEL: &str = "gantry.http.port";
+
 /// Prefix of autoscaler labels.
 pub const SCALE_PREFIX: &str = "gantry.scale.";
 
@@ -128,14 +131,32 @@ impl HttpIngressService {
     /// The labels are left out, because they may have password hashes and tokens.
     #[must_use]
     pub fn without_routes(&self) -> Self {
-        let ports = self.labels.iter().filter(|(key, _)| {
-            *key == "gantry.http.port" || key.to_ascii_lowercase().ends_with(".loadbalancer.server.port")
-        });
-        let mut relayed_ports: Vec<u16> = ports.filter_map(|(_, port)| port.trim().parse().ok()).collect();
-        if relayed_ports.is_empty() && self.has_routes() {
-            relayed_ports.push(self.port(None));
+        Self { labels: BTreeMap::new(), relayed_ports: self.routed_ports(), ..self.clone() }
+    }
+
+    /// Returns the container ports that the routing labels name, or else the default port.
+    pub fn routed_ports(&self) -> Vec<u16> {
+        match self.has_routes() {
+            true => self.ports_by_label().into_values().collect(),
+            false => self.relayed_ports.clone(),
         }
-        Self { labels: BTreeMap::new(), relayed_ports, ..self.clone() }
+    }
+
+    fn ports_by_label(&self) -> BTreeMap<&str, u16> {
+        let labels = self.labels.iter().filter(|(key, _)| {
+            *key == PORT_LABEL || key.to_ascii_lowercase().ends_with(".loadbalancer.server.port")
+        });
+        let ports =
+            BTreeMap::from_iter(labels.filter_map(|(key, it)| Some((key.as_str(), it.trim().parse().ok()?))));
+        if ports.is_empty() { [(PORT_LABEL, self.port(None))].into() } else { ports }
+    }
+
+    /// Returns [`HttpIngressTask::ports`] for the tasks of `earlier`, another version of this service.
+    pub fn changed_ports(&self, earlier: &Self) -> Vec<(u16, u16)> {
+        let (new, old) = (self.ports_by_label(), earlier.ports_by_label());
+        let only = old.values().next().filter(|_| old.len() == 1 && new.len() == 1);
+        let pairs = new.iter().filter_map(|(key, port)| Some((*port, *old.get(key).or(only)?)));
+        pairs.filter(|(new, old)| new != old && self.has_routes() && earlier.has_routes()).collect()
     }
 
     /// Returns whether the service has routing labels.
@@ -164,6 +185,14 @@ pub struct HttpIngressTask {
     pub node: NodeId,
     /// Container addresses that are reachable from the task's node.
     pub addresses: Vec<IpAddr>,
+    /// For a task of an earlier version, pairs of a port that the routes name now and the task's own port.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<(u16, u16)>,
+}
+
+/// Returns the port of a task for a route to `port`. See [`HttpIngressTask::ports`].
+pub fn task_port(ports: &[(u16, u16)], port: u16) -> u16 {
+    ports.iter().find(|(routed, _)| *routed == port).map_or(port, |(_, own)| *own)
 }
 
 /// Returns the application (stack) of the service with these labels, or an empty string.

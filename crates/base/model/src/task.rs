@@ -501,9 +501,22 @@ pub struct TaskContainerStatus {
     /// The role that a member's health check reports, such as `primary`.
     #[serde(rename = "GantryRole", skip_serializing_if = "String::is_empty")]
     pub role: String,
+    /// Set while the container does not accept connections on a port that its service's routes name.
+    #[serde(rename = "GantryClosedPorts", skip_serializing_if = "Option::is_none")]
+    pub closed_ports: Option<Box<ClosedPorts>>,
     /// What a step of a plan has reported.
     #[serde(rename = "GantryOutput", skip_serializing_if = "Option::is_none")]
     pub output: Option<crate::plan::OperationOutput>,
+}
+
+/// The ports on which the reverse proxy cannot connect to a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ClosedPorts {
+    /// The container ports.
+    pub ports: Vec<u16>,
+    /// The first TCP addresses on which the container does listen.
+    pub listeners: Vec<std::net::SocketAddr>,
 }
 
 impl TaskContainerStatus {

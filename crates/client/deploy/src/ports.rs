@@ -8,6 +8,8 @@ use gantry_endpoints::applications::{IngressRoute, ListRoutes};
 use gantry_model::service::{PortConfig, PublishMode};
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 fn is_of_host(port: &PortConfig) -> bool {
     port.publish_mode == PublishMode::Host
@@ -41,11 +43,29 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// Fetches the services and routes.
+    /// Fetches the services and routes. Gives containers their start period to open the ports of the routes.
     pub async fn read(name: &str, context: &Context) -> Result<Self> {
         let routes = context.client.call(ListRoutes {});
-        let (services, host, routes) =
+        let (services, host, mut routes) =
             tokio::try_join!(project::services(name, context), host(context), routes)?;
+        let is_own = |route: &IngressRoute| services.iter().any(|it| it.text("Spec.Name") == route.service);
+        let left = |routes: &[IngressRoute]| {
+            routes.iter().filter(|it| is_own(it)).filter_map(|it| it.start_period_left).max().unwrap_or(0)
+        };
+        if left(&routes) > 0 {
+            let deadline = Instant::now() + Duration::from_secs(left(&routes));
+            context.progress(format!("waiting for {name} to accept connections"));
+            let mut watch = context.client.watch(ListRoutes {});
+            while left(&routes) > 0
+                && let Ok(next) = timeout_at(deadline, watch.next()).await
+            {
+                routes = next?;
+            }
+        }
+        for route in routes.iter().filter(|it| is_own(it) && it.start_period_left.is_some()) {
+            context.warn(format!("{} does not answer at {}: {}", route.service, route.route, route.trouble));
+        }
+        routes.retain(|route| route.start_period_left.is_none());
         Ok(Self { services, host, routes })
     }
 

@@ -36,6 +36,7 @@ use gantry_model::overlay::{OverlayState, Transport};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::ContainerSpec;
 use gantry_model::shared::Shared;
+use gantry_model::task::ClosedPorts;
 use gantry_model::task::TaskCondition;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
 use gantry_model::task_volume::{Inventory, VolumeSizes};
@@ -342,6 +343,16 @@ pub trait TaskController: Send + Sync {
     /// Waits until the role that a member's health check reports differs from `known`, and returns the new
     /// role.
     async fn next_role(&self, _known: &str) -> String {
+        std::future::pending().await
+    }
+
+    /// Returns the ports of the service's routes on which the running container accepts no connections.
+    async fn closed_ports(&self) -> Option<Box<ClosedPorts>> {
+        None
+    }
+
+    /// Waits until [`Self::closed_ports`] differs from `known`, and returns the new value.
+    async fn next_closed_ports(&self, _known: Option<&ClosedPorts>) -> Option<Box<ClosedPorts>> {
         std::future::pending().await
     }
 

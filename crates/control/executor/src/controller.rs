@@ -2,6 +2,7 @@
 
 mod creation;
 mod readiness;
+mod route_ports;
 mod volumes;
 
 use crate::container::{self, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError};
@@ -22,7 +23,7 @@ use gantry_model::function::Function;
 use gantry_model::id::ContainerId;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, Hooks, Lifecycle, RestartCondition};
-use gantry_model::task::{FirstStart, TaskCondition, TaskContainerStatus};
+use gantry_model::task::{ClosedPorts, FirstStart, TaskCondition, TaskContainerStatus};
 use gantry_router::HttpIngress;
 use gantry_telemetry::span::{self, SpanContext, step};
 use parking_lot::Mutex;
@@ -728,6 +729,14 @@ impl TaskController for Controller {
         std::future::pending().await
     }
 
+    async fn closed_ports(&self) -> Option<Box<ClosedPorts>> {
+        self.probe_routes().await
+    }
+
+    async fn next_closed_ports(&self, known: Option<&ClosedPorts>) -> Option<Box<ClosedPorts>> {
+        self.watch_routes(known).await
+    }
+
     async fn chosen_port(&self, protocol: Transport, target: u16) -> Option<u16> {
         let view = self.view()?;
         let bound = view.network.ports.get(&Port { number: target, protocol })?;
@@ -745,6 +754,7 @@ impl TaskController for Controller {
             hostname: view.spec.hostname.clone(),
             volumes: self.volumes(&view).await,
             role: self.role(&view).to_owned(),
+            closed_ports: None,
             output: None,
         })
     }

@@ -59,7 +59,7 @@ pub mod pull;
 mod resident_job;
 pub mod restic;
 mod run_logs;
-mod tcp_sockets;
+pub mod tcp_sockets;
 mod usage;
 mod volume_moves;
 mod volume_standbys;

@@ -2,6 +2,7 @@
 
 use gantry_model::load::Traffic;
 use std::collections::HashSet;
+use std::net::{Ipv6Addr, SocketAddr};
 
 /// Socket state codes in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
@@ -17,8 +18,30 @@ pub fn open(pid: i32, ports: &[u16]) -> Vec<u16> {
         return Vec::new();
     }
     let sockets = sockets(pid);
-    let is_open = |port: &&u16| sockets.lines().filter_map(listens_at).any(|open| open == **port);
+    let is_open = |port: &&u16| sockets.lines().filter_map(listener).any(|open| open.port() == **port);
     ports.iter().filter(is_open).copied().collect()
+}
+
+/// Returns the addresses of the TCP listeners in the network namespace of `pid`, ordered by port.
+pub fn listeners(pid: i32) -> Vec<SocketAddr> {
+    let mut all = Vec::from_iter(sockets(pid).lines().filter_map(listener));
+    all.sort_by_key(|address| (address.port(), address.ip()));
+    all.dedup();
+    all
+}
+
+/// Parses an address such as `0100007F:1F90`: four-byte groups in native byte order, followed by the port.
+pub fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (address, port) = text.split_once(':')?;
+    let port = u16::from_str_radix(port, 16).ok()?;
+    let group =
+        |place: usize| Some(u32::from_str_radix(address.get(place..place + 8)?, 16).ok()?.to_ne_bytes());
+    if address.len() == 8 {
+        return Some((group(0)?, port).into());
+    }
+    let groups = [group(0)?, group(8)?, group(16)?, group(24)?];
+    let address: [u8; 16] = groups.concat().try_into().ok()?;
+    Some((Ipv6Addr::from(address).to_canonical(), port).into())
 }
 
 /// Reads the IPv4 and IPv6 TCP socket tables for the network namespace of `pid`.
@@ -30,7 +53,7 @@ fn sockets(pid: i32) -> String {
 /// Counts established inbound connections in the network namespace of `pid`, excluding loopback.
 pub fn inbound_connections(pid: i32) -> u64 {
     let sockets = sockets(pid);
-    let ports: HashSet<u16> = sockets.lines().filter_map(listens_at).collect();
+    let ports: HashSet<u16> = sockets.lines().filter_map(listener).map(|it| it.port()).collect();
     let is_guest = |line: &&str| {
         let words: Vec<&str> = line.split_whitespace().take(4).collect();
         let [_, local, remote, ESTABLISHED] = words[..] else { return false };
@@ -59,11 +82,11 @@ pub fn traffic(pid: i32) -> Traffic {
     Traffic { accepted: count("PassiveOpens"), made: count("ActiveOpens"), inner }
 }
 
-/// Returns the port if `line` describes a listening socket, as in `0: 00000000:1F90 00000000:0000 0A …`.
-fn listens_at(line: &str) -> Option<u16> {
+/// Returns the address if `line` describes a listening socket, as in `0: 00000000:1F90 00000000:0000 0A …`.
+fn listener(line: &str) -> Option<SocketAddr> {
     let mut words = line.split_whitespace().skip(1);
     let (local, _, state) = (words.next()?, words.next()?, words.next()?);
-    (state == LISTEN).then(|| u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok()).flatten()
+    (state == LISTEN).then(|| parse_address(local)).flatten()
 }
 
 #[cfg(test)]

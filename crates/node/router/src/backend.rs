@@ -2,7 +2,7 @@
 
 use crate::backend_tls::BackendTls;
 use crate::protocol::{LATENCY_BOUNDS, LATENCY_BUCKETS, Metrics, NodeConfig, RELAY_PORT, RouteMetrics};
-use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::http_ingress::{HttpIngressService, task_port};
 use gantry_model::id::{ServiceId, TaskId};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
@@ -99,6 +99,7 @@ pub struct Task {
     pub seat: String,
     /// The container's IP address.
     pub ip: IpAddr,
+    ports: Vec<(u16, u16)>,
     relay: Option<SocketAddr>,
     /// The task's load and health.
     pub load: Arc<Load>,
@@ -193,7 +194,7 @@ impl Service {
             let load = known.get(&task.id).map_or_else(Arc::default, |load| Arc::clone(load));
             let hash = digest(&SHA256, task.id.as_str().as_bytes());
             let seat = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-            Some(Task { id: task.id.clone(), seat, ip, relay, load })
+            Some(Task { id: task.id.clone(), seat, ip, ports: task.ports.clone(), relay, load })
         };
         let candidate = service.candidate.as_ref();
         Self {
@@ -233,7 +234,7 @@ impl Service {
 
     /// Returns the address used to connect to `task`.
     pub fn address(&self, task: &Task, target: &Target) -> Address {
-        let to = SocketAddr::new(task.ip, target.port.unwrap_or(self.port));
+        let to = SocketAddr::new(task.ip, task_port(&task.ports, target.port.unwrap_or(self.port)));
         Address { to, relay: task.relay, scheme: target.scheme }
     }
 
@@ -427,6 +428,7 @@ mod tests {
 
     fn service(tasks: &[(&str, &str)]) -> HttpIngressService {
         let task = |(n, (task, node)): (usize, &(&str, &str))| HttpIngressTask {
+            ports: Vec::new(),
             id: id(TaskId::parse, task),
             node: id(NodeId::parse, node),
             addresses: vec![IpAddr::from([10, 0, 1, u8::try_from(n).expect("few tasks") + 2])],

@@ -107,6 +107,8 @@ pub struct HttpIngress {
     /// A counter that signals when requests start waiting for a task. The counter is incremented each time a
     /// service's number of waiting requests rises from zero.
     waiting: watch::Sender<u64>,
+    /// Signals changes of `wanted`.
+    changes: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -140,6 +142,7 @@ impl HttpIngress {
             wanted: Mutex::default(),
             state: Mutex::default(),
             waiting: watch::Sender::default(),
+            changes: watch::Sender::default(),
         }
     }
 
@@ -161,6 +164,12 @@ impl HttpIngress {
     /// Modifies the desired state. Call [`HttpIngress::follow`] to apply it.
     pub fn learn(&self, change: impl FnOnce(&mut DesiredRouterState)) {
         change(&mut self.wanted.lock());
+        self.changes.send_replace(());
+    }
+
+    /// Returns a receiver that is notified when the desired state has been modified.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 
     /// Applies the desired state, starting or stopping the reverse proxy as needed. Blocks until no new

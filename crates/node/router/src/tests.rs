@@ -185,6 +185,7 @@ fn service(name: &str, port: u16, tasks: &[(&str, IpAddr)]) -> HttpIngressServic
     let task = |(node, ip): &(&str, IpAddr)| {
         let number = ip.to_string().replace('.', "x");
         HttpIngressTask {
+            ports: Vec::new(),
             id: id(TaskId::parse, &format!("t{number}")),
             node: id(NodeId::parse, node),
             addresses: vec![*ip],

@@ -28,7 +28,8 @@ pub fn failure_message(name: &str, port: Option<u16>, waited: Duration, is_locke
     match port {
         Some(port) => format!(
             "no container of service {name} listens on port {port} after {waited}. If the service is still \
-             starting, raise the {LABEL} label. If it uses a different port, set the gantry.http.port label"
+             starting, raise the {LABEL} label. If it uses a different port, set the gantry.http.port label. \
+             `gantry service hosts` shows where it does listen"
         ),
         None if is_locked => format!(
             "service {name} is unavailable because the swarm is locked on this node. Run `gantry swarm \

@@ -181,7 +181,7 @@ pub struct Alerts {
     /// gained a leader, or the cluster lost its leader. `None` until the rules have been evaluated.
     baseline: Mutex<Option<Baseline>>,
     silences: Mutex<Silences>,
-    invalid_routes: Mutex<routes::InvalidRoutes>,
+    routes: Mutex<routes::RouteRules>,
     crash_loops: Mutex<crash_loops::CrashLoops>,
     certificates: Mutex<certificates::CertificateCache>,
     /// The alerts from the last scrape of the containers' own metrics.

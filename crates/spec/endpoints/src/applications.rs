@@ -199,6 +199,10 @@ pub struct IngressRoute {
     pub certificate_until: Option<i64>,
     /// Description of any routing or certificate problem; empty if there is none.
     pub trouble: String,
+    /// Set if the reverse proxy cannot connect to any running task: the number of seconds that are left of
+    /// their start period. `Trouble` has the reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_period_left: Option<u64>,
 }
 
 /// A finished live migration.

@@ -348,8 +348,11 @@ impl Driver {
         if self.task.is_in_run() && state < TaskState::Running {
             return;
         }
-        let container_status =
+        let mut container_status =
             if state >= TaskState::Ready { self.controller.container().await } else { None };
+        if let Some(container) = container_status.as_mut().filter(|_| state == TaskState::Running) {
+            container.closed_ports = self.controller.closed_ports().await;
+        }
         let mut ports = if state == TaskState::Running { self.task.host_ports.clone() } else { Vec::new() };
         for port in ports.iter_mut().filter(|port| port.published_port == 0) {
             let chosen = self.controller.chosen_port(port.protocol, port.target_port).await;
@@ -397,8 +400,8 @@ impl Driver {
         }
     }
 
-    /// Awaits `step` like [`Self::unless_stopped`] while reporting changes to the container's condition and
-    /// role.
+    /// Awaits `step` like [`Self::unless_stopped`] while reporting changes to the container's condition, role
+    /// and closed ports.
     async fn supervised<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         let (id, controller, reports) =
             (self.task.id.clone(), Arc::clone(&self.controller), Arc::clone(&self.reports));
@@ -416,6 +419,21 @@ impl Driver {
                 }
             }
         };
+        let ports = {
+            let (id, controller, reports) = (id.clone(), Arc::clone(&controller), Arc::clone(&reports));
+            async move {
+                let running = || reports.get(&id).filter(|status| status.state == TaskState::Running);
+                while let Some(last) = running() {
+                    let known = last.container_status.and_then(|container| container.closed_ports);
+                    let closed = controller.next_closed_ports(known.as_deref()).await;
+                    if let Some(mut status) = running() {
+                        status.container_status.get_or_insert_default().closed_ports = closed;
+                        reports.put(&id, status);
+                    }
+                }
+                std::future::pending().await
+            }
+        };
         let conditions = async move {
             let mut known = reports.get(&id).and_then(|status| status.condition);
             loop {
@@ -431,6 +449,7 @@ impl Driver {
             result = self.unless_stopped(step) => result,
             never = conditions => never,
             never = roles => never,
+            never = ports => never,
         }
     }
 

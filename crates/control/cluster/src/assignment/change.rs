@@ -234,8 +234,12 @@ mod tests {
             ports: services.clone().map(port).collect(),
             ..IngressState::default()
         };
-        let backend =
-            |n| HttpIngressTask { id: task(n).id, node: NodeId::default(), addresses: vec![address(n)] };
+        let backend = |n| HttpIngressTask {
+            ports: Vec::new(),
+            id: task(n).id,
+            node: NodeId::default(),
+            addresses: vec![address(n)],
+        };
         let routed =
             HttpIngressService { tasks: services.clone().map(backend).collect(), ..Default::default() };
         let shared =

@@ -5,10 +5,11 @@
 use crate::daemon::Shared;
 use crate::routing::Routes;
 use gantry_endpoints::monitoring::{ConnectionCount, Connections, ContainerConnections, ListConnections};
+use gantry_executor::tcp_sockets::parse_address;
 use gantry_http_server::ApiError;
 use gantry_model::container::ContainerStatus;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(connections)
@@ -50,7 +51,8 @@ fn parse_connections(tables: &str) -> Connections {
         let (Some(local), Some(remote), Some(state)) = (words.next(), words.next(), words.next()) else {
             continue;
         };
-        let (Some((_, local)), Some((address, port))) = (socket(local), socket(remote)) else { continue };
+        let (Some(local), Some(remote)) = (parse_address(local), parse_address(remote)) else { continue };
+        let (local, address, port) = (local.port(), remote.ip(), remote.port());
         match state {
             TCP_LISTEN => drop(listening.insert(local)),
             _ if !address.is_loopback() => open.push((local, address, port)),
@@ -73,23 +75,10 @@ fn count(ends: impl Iterator<Item = (IpAddr, u16)>) -> Vec<ConnectionCount> {
     counts.into_iter().map(|((address, port), count)| ConnectionCount { address, port, count }).collect()
 }
 
-/// Parses an address such as `0100007F:1F90`: four-byte groups in native byte order, followed by the port.
-fn socket(text: &str) -> Option<(IpAddr, u16)> {
-    let (address, port) = text.split_once(':')?;
-    let port = u16::from_str_radix(port, 16).ok()?;
-    let group =
-        |place: usize| Some(u32::from_str_radix(address.get(place..place + 8)?, 16).ok()?.to_ne_bytes());
-    if address.len() == 8 {
-        return Some((Ipv4Addr::from(group(0)?).into(), port));
-    }
-    let groups = [group(0)?, group(8)?, group(16)?, group(24)?];
-    let address: [u8; 16] = groups.concat().try_into().ok()?;
-    Some((Ipv6Addr::from(address).to_canonical(), port))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::Ipv4Addr;
 
     #[test]
     fn both_sides_of_a_connection_are_told() {

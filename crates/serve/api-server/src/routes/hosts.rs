@@ -10,6 +10,7 @@ use gantry_http_server::ApiError;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_planner::State;
 use gantry_planner::acme::{self, Problem};
+use gantry_planner::assignment::unreachable;
 use gantry_planner::assignment::{http_ingress_services, ingress_config};
 use gantry_router::labels::{self, EntryPoints, NamedMiddlewares, Route};
 use std::net::SocketAddr;
@@ -66,8 +67,14 @@ async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec
                    port,
                    hosts: Vec<String>,
                    closed: Option<String>| {
-            let routing = closed.or_else(|| why_no_task(&state, service));
-            let problems = routing.into_iter().chain(hosts.iter().filter_map(certificate_problem));
+            let stored = state.service(&service.id).filter(|_| closed.is_none());
+            let refusal = stored.and_then(|it| unreachable(&state, it, port, daemon.cluster.now()));
+            let start_period_left = refusal.as_ref().map(|it| it.start_period.as_secs());
+            let routing = closed.or(refusal.map(|it| it.reason)).or_else(|| why_no_task(&state, service));
+            // `gantry up` prints this as the reason why the route does not answer.
+            let of_certificates =
+                hosts.iter().filter(|_| start_period_left.is_none()).filter_map(certificate_problem);
+            let problems = routing.into_iter().chain(of_certificates);
             IngressRoute {
                 port: service.port(port),
                 service: service.name.clone(),
@@ -76,6 +83,7 @@ async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec
                 trouble: Vec::from_iter(problems).join("; "),
                 route,
                 urls: Vec::new(),
+                start_period_left,
             }
         };
         let parsed = labels::read(service, &named);

@@ -55,8 +55,9 @@ pub fn evaluate_cluster(cluster: &Cluster, known: &Alerts, serves_https: bool, r
         alerts.extend(nodes.iter().flat_map(|node| paths(&state, node)));
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(nodes.iter().filter_map(other_hostname));
-        alerts
-            .extend(known.invalid_routes.lock().evaluate(&state).into_iter().map(|it| it.of_service(&state)));
+        let mut routes = known.routes.lock();
+        let of_routes = routes.evaluate(&state).into_iter().chain(routes.unreachable(&state, cluster.now()));
+        alerts.extend(of_routes.map(|it| it.of_service(&state)));
         alerts.extend(known.certificates.lock().evaluate(
             &state,
             serves_https,

@@ -1,44 +1,87 @@
-//! Alerts for services that the reverse proxy cannot serve because of invalid route labels.
+//! Alerts for services that the reverse proxy cannot serve, because their route labels are invalid or their
+//! containers refuse connections.
 
 use super::{Alert, Severity};
 use gantry_model::http_ingress::{self, HttpIngressService};
+use gantry_model::id::ServiceId;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::shared::Shared;
 use gantry_planner::State;
-use gantry_planner::assignment::ingress_config;
+use gantry_planner::assignment::{Unreachable, ingress_config, unreachable};
+use gantry_planner::history::previews;
 use gantry_router::labels::{self, NamedMiddlewares};
+use jiff::Timestamp;
+use std::collections::BTreeSet;
 
 /// The delay before the alert fires, in seconds. A deployment may create a route before it creates the
 /// middleware that the route uses. The route is then invalid for a short time.
 const PENDING_SECS: u64 = 30;
+/// A server that restarts inside its container closes its port for a moment.
+const UNREACHABLE_PENDING_SECS: u64 = 10;
 
-/// A cache of alerts about invalid route labels. Labels are reparsed only when they change, because parsing
+/// The rules about routes, with a cache. Labels are reparsed only when they change, because parsing
 /// compiles regular expressions.
 #[derive(Debug, Default)]
-pub struct InvalidRoutes {
+pub struct RouteRules {
     services: Vec<HttpIngressService>,
     config: Shared<IngressConfig>,
     alerts: Vec<Alert>,
+    /// The service and port to which each working route forwards.
+    targets: BTreeSet<(ServiceId, Option<u16>)>,
 }
 
-impl InvalidRoutes {
+impl RouteRules {
     pub fn evaluate(&mut self, state: &State) -> Vec<Alert> {
-        let specs = state.persistent_services().map(|service| &service.spec);
-        let routed =
-            specs.filter(|spec| http_ingress::uses_http_ingress(spec) || http_ingress::is_scaled(spec));
-        let services: Vec<_> = routed.map(HttpIngressService::from_labels).collect();
+        let routed = state.persistent_services().filter(|service| {
+            http_ingress::uses_http_ingress(&service.spec) || http_ingress::is_scaled(&service.spec)
+        });
+        let services =
+            Vec::from_iter(routed.map(|it| HttpIngressService {
+                id: it.id.clone(),
+                ..HttpIngressService::from_labels(&it.spec)
+            }));
         let config = ingress_config(state).unwrap_or_default();
         if services != self.services || config != self.config {
             let named = NamedMiddlewares::new(&config, services.iter());
-            self.alerts = services.iter().filter_map(|service| alert(service, &named)).collect();
+            (self.alerts, self.targets) = Default::default();
+            for service in &services {
+                let parsed = labels::read(service, &named);
+                let http = parsed.routes.iter().filter(|route| route.closed.is_none());
+                let http =
+                    http.map(|route| (route.backend.as_ref().unwrap_or(&service.id), route.target.port));
+                let all = http.chain(parsed.tcp.iter().map(|route| (&service.id, route.target.port)));
+                self.targets.extend(all.map(|(id, port)| (id.clone(), port)));
+                self.alerts.extend(alert(service, parsed));
+            }
             (self.services, self.config) = (services, config);
         }
         self.alerts.clone()
     }
+
+    /// Returns an alert for each service that is running, but refuses the connections of one of the routes
+    /// that [`Self::evaluate`] has seen last.
+    pub fn unreachable(&self, state: &State, now: Timestamp) -> Vec<Alert> {
+        let previews = previews(state);
+        let alert = |(id, port): &(ServiceId, Option<u16>)| {
+            let service = state.service(id)?;
+            let Unreachable { reason, start_period, is_candidate } = unreachable(state, service, *port, now)?;
+            let (name, application) = (&service.spec.name, http_ingress::application(&service.spec.labels));
+            (start_period.is_zero() && !is_candidate && !previews.contains(application)).then(|| {
+                Alert::new("RouteUnreachable", Severity::Critical, name)
+                    .summary(format!("Service {name} is running, but {reason}."))
+                    .advice(format!(
+                        "Compare `gantry service hosts` with `gantry service logs --tail 50 {name}`"
+                    ))
+                    .after(UNREACHABLE_PENDING_SECS)
+            })
+        };
+        let mut alerts = Vec::from_iter(self.targets.iter().filter_map(alert));
+        alerts.dedup_by(|a, b| a.about == b.about);
+        alerts
+    }
 }
 
-fn alert(service: &HttpIngressService, named: &NamedMiddlewares) -> Option<Alert> {
-    let parsed = labels::read(service, named);
+fn alert(service: &HttpIngressService, parsed: labels::ServiceRoutes) -> Option<Alert> {
     let reason = if parsed.routes.is_empty() && parsed.tcp.is_empty() {
         parsed.warnings.into_iter().next()?
     } else {
@@ -58,7 +101,6 @@ fn alert(service: &HttpIngressService, named: &NamedMiddlewares) -> Option<Alert
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use gantry_model::id::ServiceId;
     use gantry_model::service::ServiceSpec;
     use gantry_planner::{Change, Object, edit};
 
@@ -84,7 +126,7 @@ pub(super) mod tests {
             ("no-rule", &[("traefik.http.routers.web.rule", "Host(")]),
             ("plain", &[]),
         ]);
-        let mut alerts = InvalidRoutes::default().evaluate(&state);
+        let mut alerts = RouteRules::default().evaluate(&state);
         alerts.sort_by(|a, b| a.about.cmp(&b.about));
         assert_eq!(Vec::from_iter(alerts.iter().map(|alert| alert.about.as_str())), ["misspelt", "no-rule"]);
         assert!(alerts[0].summary.contains("gantry.http.alow"), "{}", alerts[0].summary);
@@ -97,7 +139,7 @@ pub(super) mod tests {
             ("traefik.http.routers.web.middlewares", "strip"),
         ];
         let middleware = [("traefik.http.middlewares.strip.stripprefix.prefixes", "/a")];
-        let mut routes = InvalidRoutes::default();
+        let mut routes = RouteRules::default();
         for _ in 0..2 {
             assert_eq!(routes.evaluate(&with_services(&[("web", &route)])).len(), 1);
         }

@@ -51,6 +51,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("ChannelFails", "A notification channel has been unable to deliver its messages for one minute"),
     ("InvalidResource", "A stored resource or a service's labels cannot be parsed"),
     ("InvalidRoute", "A service's routing labels have been invalid for 30 seconds, so its route is disabled"),
+    ("RouteUnreachable", "The reverse proxy cannot connect to any running task of a route, and their start period is over. Previews are exempt"),
     ("HttpErrors", "In the last minute, the percentage of a service's requests that got a 5xx response reached the limit. The alert only fires if there were at least 10 requests. The alert is critical if 50% or more of the requests failed"),
     ("MetricRuleFails", "A container's `gantry.alert.*` label is invalid, or its metrics have been unavailable for one minute"),
     ("VolumeUnavailable", "A service cannot start because its volume is unavailable"),

@@ -7,18 +7,23 @@ use crate::allocator::declared_ports;
 use crate::constraint::Constraints;
 use crate::staging::strategy;
 use crate::state::State;
-use crate::status::serves;
+use crate::status::{is_up_to_date, serves};
 use crate::subnet::address_of;
-use gantry_model::http_ingress::{self, Candidate, HttpIngressService, HttpIngressTask};
+use gantry_model::http_ingress::{self, Candidate, HttpIngressService, HttpIngressTask, task_port};
 use gantry_model::ingress_config::{DEFAULT_NAME, EntryPointConfig, IngressConfig};
 use gantry_model::job;
 use gantry_model::node::Node;
 use gantry_model::overlay::Transport;
-use gantry_model::service::{PortConfig, PublishMode, Service};
+use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
 use gantry_resources::Resource;
+use jiff::Timestamp;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a running task may take to open the port of a route, unless its health check allows more.
+const START_PERIOD: Duration = Duration::from_secs(30);
 
 /// Returns the cluster's ingress configuration, or `None` if it has none.
 ///
@@ -52,6 +57,93 @@ pub fn whole(state: &State) -> Vec<Shared<HttpIngressService>> {
     all
 }
 
+/// Returns the part of a service that determines the ports of its routes.
+fn routing(spec: &ServiceSpec) -> HttpIngressService {
+    HttpIngressService {
+        labels: http_ingress::labels(spec),
+        ports: declared_ports(spec),
+        ..Default::default()
+    }
+}
+
+/// Returns [`HttpIngressTask::ports`]. A port that changes without new tasks applies to the existing ones.
+fn changed_ports(service: &Service, task: &Task) -> Vec<(u16, u16)> {
+    if is_up_to_date(service, task) {
+        return Vec::new();
+    }
+    // The task has the labels from its creation, which may have been corrected since.
+    let earlier = match service.previous_spec.as_ref().filter(|it| it.task_template == *task.spec) {
+        Some(previous) => routing(previous),
+        None => routing(&ServiceSpec {
+            labels: task.service_labels.clone(),
+            task_template: (*task.spec).clone(),
+            ..service.spec.clone()
+        }),
+    };
+    routing(&service.spec).changed_ports(&earlier)
+}
+
+/// A route to a service whose running tasks all refuse connections.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unreachable {
+    /// Names the port, and the addresses on which a container does listen.
+    pub reason: String,
+    /// How much of the start period is left for the newest task.
+    pub start_period: Duration,
+    /// Whether this is only about the new version of a blue-green or canary update.
+    pub is_candidate: bool,
+}
+
+/// Returns why the reverse proxies cannot connect to any running task of a service or of its candidate, if
+/// so. `port` is the one that the route names.
+pub fn unreachable(
+    state: &State,
+    service: &Service,
+    port: Option<u16>,
+    now: Timestamp,
+) -> Option<Unreachable> {
+    let of_candidate =
+        || service.staged_update.as_ref().and_then(|_| refusal(state, service, port, true, now));
+    refusal(state, service, port, false, now).or_else(of_candidate)
+}
+
+fn refusal(
+    state: &State,
+    service: &Service,
+    port: Option<u16>,
+    is_candidate: bool,
+    now: Timestamp,
+) -> Option<Unreachable> {
+    let mut newest = None::<(&Task, _, u16)>;
+    let counts = |task: &Task| serves(state, task) && (!is_candidate || service.is_candidate(task));
+    for task in state.tasks_of_service(&service.id).filter(|task| counts(task)) {
+        let closed = task.status.container_status.as_ref()?.closed_ports.as_ref()?;
+        let port = task_port(&changed_ports(service, task), routing(&service.spec).port(port));
+        if !closed.ports.contains(&port) {
+            return None;
+        } else if newest.is_none_or(|(other, ..)| other.running_at < task.running_at) {
+            newest = Some((task, &closed.listeners, port));
+        }
+    }
+    let (task, listeners, port) = newest?;
+    let addresses = Vec::from_iter(listeners.iter().map(ToString::to_string)).join(", ");
+    let cause = match listeners.iter().any(|it| it.port() == port) {
+        true => format!("it listens on {addresses}. Make it listen on 0.0.0.0:{port}"),
+        false if listeners.is_empty() => "it listens on no TCP port".to_owned(),
+        false => format!("it listens on {addresses}. Set the port of the route to the right one"),
+    };
+    let check = task.spec.container_spec.as_ref().and_then(|container| container.healthcheck.as_ref());
+    let of_check = check.and_then(|check| u64::try_from(check.start_period).ok()).map(Duration::from_nanos);
+    let age = task.running_at.and_then(|time| Duration::try_from(now.duration_since(time.timestamp())).ok());
+    let container =
+        if is_candidate { "the new version, which must not be promoted" } else { "the container" };
+    Some(Unreachable {
+        is_candidate,
+        reason: format!("the reverse proxy cannot connect to port {port} of {container}: {cause}"),
+        start_period: START_PERIOD.max(of_check.unwrap_or_default()).saturating_sub(age.unwrap_or_default()),
+    })
+}
+
 /// Returns what the reverse proxies need to know about a service, if anything.
 pub fn service(state: &State, service: &Service) -> Option<HttpIngressService> {
     let parsed = state.settings(&service.id);
@@ -69,7 +161,8 @@ pub fn service(state: &State, service: &Service) -> Option<HttpIngressService> {
                 // from zero still passes through the proxy.
                 let inner = || task.networks_attachments.first().filter(|_| wakes).map(addresses_of);
                 let addresses = gateway_addresses(state, task).or_else(inner)?;
-                Some(HttpIngressTask { id: task.id.clone(), node: task.node_id.clone(), addresses })
+                let ports = changed_ports(service, task);
+                Some(HttpIngressTask { id: task.id.clone(), node: task.node_id.clone(), addresses, ports })
             })
             .collect();
         tasks.sort_unstable_by(|a, b| a.id.cmp(&b.id));

@@ -1,0 +1,85 @@
+//! Checks that a running container accepts connections on the ports of its service's routes.
+
+use super::Controller;
+use crate::tcp_sockets;
+use gantry_engine::ContainerView;
+use gantry_model::container::ContainerStatus;
+use gantry_model::task::{ClosedPorts, Task};
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+use tokio::net::TcpStream;
+
+/// The longest interval between checks. Each check makes the kernel scan the sockets of the whole machine.
+const MAX_INTERVAL: Duration = Duration::from_secs(15);
+/// The first interval while a port is closed. `gantry up` waits for it to open.
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
+/// The timeout with which the reverse proxy connects.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_REPORTED_LISTENERS: usize = 8;
+
+impl Controller {
+    /// Reads the container's socket table, so that a working server sees no extra connections. The table does
+    /// not say whether a listener on `::` accepts IPv4, which most do.
+    pub(super) async fn probe_routes(&self) -> Option<Box<ClosedPorts>> {
+        let task = &self.context.task;
+        let service = self.http_ingress.service(&task.service_id).filter(|it| !it.is_function)?;
+        let ports = Some(service.routed_ports()).filter(|ports| !ports.is_empty() && !task.is_in_run())?;
+        let view = self.view().filter(|view| view.state.status == ContainerStatus::Running)?;
+        let pid = view.state.pid;
+        let mut listeners = gantry_task::spawn_blocking(move || tcp_sockets::listeners(pid)).await.ok()?;
+        let mut backends = service.tasks.iter().chain(service.candidate.iter().flat_map(|it| &it.tasks));
+        let address = backends.find(|it| it.id == task.id).and_then(|it| it.addresses.first().copied());
+        // A task is not a backend until it has been reported as running.
+        let address = address.or_else(|| gateway_address(task, &view));
+        let accepts = |ip: IpAddr| Some(ip) == address || ip.is_unspecified();
+        let mut closed = Vec::new();
+        for port in ports {
+            let serves = |it: &SocketAddr| it.port() == port && accepts(it.ip());
+            // The table lacks the sockets of a sandboxed runtime, such as gVisor.
+            let connects = async || {
+                let Some(address) = address else { return false };
+                matches!(
+                    tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))).await,
+                    Ok(Ok(_))
+                )
+            };
+            if !listeners.iter().any(serves) && !connects().await {
+                closed.push(port);
+            }
+        }
+        listeners.retain(|it| it.ip() != gantry_network::etc_files::RESOLVER);
+        listeners.truncate(MAX_REPORTED_LISTENERS);
+        (!closed.is_empty()).then(|| Box::new(ClosedPorts { ports: closed, listeners }))
+    }
+
+    pub(super) async fn watch_routes(&self, known: Option<&ClosedPorts>) -> Option<Box<ClosedPorts>> {
+        let routed = || self.http_ingress.service(&self.context.task.service_id).map(|it| it.routed_ports());
+        let (start, mut changes, mut ports) = (Instant::now(), self.http_ingress.changes(), routed());
+        loop {
+            let interval = match known {
+                Some(_) => (start.elapsed() / 8).clamp(MIN_INTERVAL, MAX_INTERVAL),
+                None => MAX_INTERVAL,
+            };
+            // A route can be added or changed without a new task.
+            let changed = changes.wait_for(|()| routed() != ports);
+            drop(tokio::time::timeout(interval, changed).await);
+            ports = routed();
+            let closed = self.probe_routes().await;
+            // Listeners that come and go must not cause a stream of writes to the store.
+            let is_due = start.elapsed() >= MAX_INTERVAL || known.is_none_or(|it| it.listeners.is_empty());
+            let has_other_ports = closed.as_ref().map(|it| &it.ports) != known.map(|it| &it.ports);
+            if has_other_ports || is_due && closed.as_deref() != known {
+                return closed;
+            }
+        }
+    }
+}
+
+/// Returns the container's address on the first of its task's networks that has a gateway.
+fn gateway_address(task: &Task, view: &ContainerView) -> Option<IpAddr> {
+    task.networks_attachments.iter().find_map(|attachment| {
+        let mut endpoints = view.network.networks.values().filter_map(|it| it.endpoint.as_ref());
+        let address = endpoints.find(|it| it.network_id == attachment.network_id)?.addresses.first()?;
+        address.gateway.map(|_| address.ip.address())
+    })
+}
