@@ -16,6 +16,7 @@ pub mod handover;
 pub mod hundred_nodes;
 pub mod images;
 pub mod jobs;
+pub mod log_search;
 pub mod memory;
 pub mod network;
 pub mod overlay;

@@ -6,6 +6,7 @@ mod collector;
 mod forms;
 mod manager_failure;
 mod metrics;
+mod night;
 
 use acceptance::docker::Docker;
 use acceptance::nodes::{Nodes, Setup};
@@ -47,6 +48,10 @@ const CASES: &[Case<Fixture>] = &[
         bench.deploy(&SHOP.replace("hunter2", "hunter3"));
         bench.shows("timeline");
     }),
+    full(
+        "errors are found on the timeline, the chart and in the logs after a crash and five deployments",
+        night::replay,
+    ),
     full("an update doesn't end the curve of a service", metrics::history),
 ];
 

@@ -27,6 +27,7 @@ mod isolation;
 mod jobs;
 mod kubernetes;
 mod log_drivers;
+mod logs;
 mod notifications;
 mod oci;
 mod one_node;
@@ -73,6 +74,7 @@ fn main() -> std::process::ExitCode {
     kubernetes::register(&mut suite);
     crash_recovery::register(&mut suite);
     log_drivers::register(&mut suite);
+    logs::register(&mut suite);
     notifications::register(&mut suite);
     oci::register(&mut suite);
     one_node::register(&mut suite);

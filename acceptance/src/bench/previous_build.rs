@@ -64,7 +64,7 @@ pub fn run() -> Result<(), String> {
 }
 
 /// Starts a node with the older build, and one with this build.
-fn sides() -> Result<[Nodes; 2], String> {
+pub(super) fn sides() -> Result<[Nodes; 2], String> {
     let before = std::env::var_os("GANTRY_BEFORE").ok_or("GANTRY_BEFORE must name the older gantry")?;
     Ok([Setup::new(1).run_by(before.into()).up(), Nodes::up(1)])
 }

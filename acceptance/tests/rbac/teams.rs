@@ -15,6 +15,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("an administrator picks up nothing that a team has created first", planted),
     case("a team follows its own operations, for as long as it may", operations),
     full("a team's channels and timeline have only its own events, and reach no private address", channels),
+    full("a team gets no logs of another team's service of the same name, until a transfer", logs),
     full("a team uses what is shared with it, and only while it is", sharing),
     full("access to the host needs the team's allowance and the user's permission", host),
     full("a template gets nothing outside its application, even from an administrator", template),
@@ -79,6 +80,35 @@ fn channels(site: &Fixture) {
     let timeline = |by: &Docker| by.ok("timeline --format {{.Type}}/{{.About}}");
     assert_eq!([timeline(&shop), timeline(&other)], ["deployment/shop", ""]);
     assert_eq!(other.ok("resource ls -q history-page"), "");
+}
+
+fn logs(site: &Fixture) {
+    let (old, new, root) = (member(site, "old"), member(site, "new"), site.cli(1));
+    let found = |by: &Docker| by.try_run("service logs --raw --all shop_web".split(' ')).out;
+    let deploy = |by: &Docker, word: &str| {
+        let web =
+            format!("{{image: 'IMAGE', command: [sh, -c, 'echo {word}; exec /sample-server sleep 1000']}}");
+        by.ok(&up(site, &format!("{{name: shop, services: {{web: {web}}}}}")));
+        wait::until("the line", WAIT_TIMEOUT, || wait::that(found(by).contains(word), found(by)));
+    };
+    deploy(&old, "private");
+    has(&new.fails("compose -p shop logs --all").err, &["permission denied"]);
+    old.ok("down --project-name shop");
+    has(&new.fails("service logs shop_web").err, &["no logs of it were found"]);
+    deploy(&new, "first");
+    new.ok("down --project-name shop");
+    deploy(&new, "second");
+    assert_eq!([&old, &new, &root].map(found), ["private\n", "first\nsecond\n", "private\nfirst\nsecond\n"]);
+    assert_eq!(new.ok("compose -p shop logs --grep private"), "");
+    let forged = format!("{SERVICE} --name forged --container-label com.docker.stack.namespace=shop {IMAGE}");
+    old.ok(&forged);
+    wait::until("its line", WAIT_TIMEOUT, || wait::that(!old.ok("service logs forged").is_empty(), "none"));
+    assert_eq!(root.ok("compose -p shop logs --grep listens"), "");
+    old.ok("service rm forged");
+    assert_eq!(root.ok("compose -p shop logs --grep listens"), "");
+    has(&new.get("gantry/tasks/logs?service=shop_web").expect_err("a refusal"), &["permission denied"]);
+    root.ok("team transfer shop old");
+    assert_eq!([&old, &new].map(found), ["private\nfirst\nsecond\n", ""]);
 }
 
 fn operations(site: &Fixture) {
@@ -332,6 +362,11 @@ fn removal(site: &Fixture) {
     root.ok("team rm shop");
     assert_eq!(root.ok("team ls -q"), "default");
     root.fails("team rm default");
+    // A new team with the same name inherits nothing.
+    let namesake = member(site, "shop");
+    has(&namesake.fails("compose -p shop logs --all").err, &["no logs of it were found"]);
+    assert_eq!(namesake.ok("timeline --format {{.Message}}"), "");
+    has(&root.ok("compose -p shop logs --all"), &["listens on port 80"]);
 }
 
 fn companions(site: &Fixture) {

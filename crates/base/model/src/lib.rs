@@ -71,6 +71,7 @@ pub mod rate;
 pub mod reference;
 pub mod secret;
 pub mod service;
+pub mod service_log;
 pub mod shared;
 pub mod size;
 mod stateful;

@@ -188,6 +188,12 @@ pub struct Settings {
     /// Default log driver option for containers
     #[arg(long = "log-opt", value_name = "KEY=VALUE", value_parser = value::pair)]
     pub log_opts: Vec<(String, String)>,
+    /// How long to keep the log of a service's container after the container is removed
+    #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = value::duration)]
+    pub log_retention_age: Duration,
+    /// Disk space for the logs of removed containers [default: 5% of the disk]
+    #[arg(long, value_name = "BYTES", value_parser = value::bytes)]
+    pub log_retention_size: Option<u64>,
 
     /// DNS server for containers
     #[arg(long, value_name = "ADDRESS", help_heading = "Networks")]

@@ -5,7 +5,7 @@ use crate::config::GcSettings as Settings;
 use crate::plan::{EvictionCost, Kind, Resource};
 use crate::{GcError, blocking, eviction_cost};
 use gantry_builder::{CacheRecord, CacheRecordKind};
-use gantry_engine::{ContainerView, Contents, VolumeGcInfo, VolumeView};
+use gantry_engine::{ContainerView, Contents, RetainedLog, VolumeGcInfo, VolumeView};
 use gantry_images::Image;
 use gantry_images::eviction::{ImageUsage, StepUsage};
 use gantry_model::digest::Digest;
@@ -32,7 +32,7 @@ pub struct Observations {
     pub steps: HashSet<String>,
 }
 
-/// Lists the node's containers, volumes, images and build cache records.
+/// Lists the node's containers, volumes, images, build cache records and retained logs.
 pub async fn scan(gc: &Collector, sizes: Sizes) -> Result<(Vec<Resource>, Observations), GcError> {
     let (settings, mut seen) = (&gc.settings, Observations::default());
     let mut resources = containers(gc, sizes, &mut seen).await;
@@ -48,6 +48,7 @@ pub async fn scan(gc: &Collector, sizes: Sizes) -> Result<(Vec<Resource>, Observ
         stock.steps.into_iter().map(|step| (step.key, step)).collect();
     let cache = gc.node.builder.cache_records().await?;
     resources.extend(cache.into_iter().filter_map(|kept| cached(kept, &mut steps, &mut seen)));
+    resources.extend(gc.node.engine.processes.retained_logs().await?.iter().map(log));
     keep_for_services(gc, &mut resources, &seen).await;
     Ok((resources, seen))
 }
@@ -116,6 +117,12 @@ fn image(stocked: ImageUsage, settings: &Settings, seen: &mut Observations) -> R
         resource(Kind::Image, image.id.to_string(), name.unwrap_or_else(|| image.id.short()), worth, used);
     seen.images.insert(thing.id.clone(), image);
     Resource { parts, containers, ..thing }
+}
+
+fn log(RetainedLog { id, source, size, .. }: &RetainedLog) -> Resource {
+    let name = format!("{}.{}.{}", source.service_name, source.slot, source.task_id);
+    let used = source.removed.unwrap_or(source.created);
+    Resource { size: *size, ..resource(Kind::Log, id.to_string(), name, EvictionCost::Replaceable, used) }
 }
 
 /// Converts a build cache record to a [`Resource`]. Returns `None` if its build step was created after the

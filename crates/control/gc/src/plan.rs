@@ -1,7 +1,8 @@
 //! Decides which resources to remove. Performs no I/O.
 //!
 //! The maximum age is enforced first, then the build cache size, and finally the disk usage limit. Under disk
-//! pressure, the least recently used resource is removed first, regardless of its kind.
+//! pressure, retained logs are removed first, and then the least recently used resource, regardless of its
+//! kind.
 //!
 //! Handling each kind separately would remove the wrong images. Abandoned containers would keep their old
 //! images from being removed, so images in daily use would be evicted instead.
@@ -33,11 +34,13 @@ pub enum Kind {
     Image,
     /// A build cache record.
     BuildCache,
+    /// The log of a removed container of a service.
+    Log,
 }
 
 impl Kind {
     /// All kinds, in sort order.
-    pub const ALL: [Kind; 4] = [Kind::Container, Kind::Volume, Kind::Image, Kind::BuildCache];
+    pub const ALL: [Kind; 5] = [Kind::Container, Kind::Volume, Kind::Image, Kind::BuildCache, Kind::Log];
 
     /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
@@ -46,6 +49,7 @@ impl Kind {
             Kind::Volume => "volume",
             Kind::Image => "image",
             Kind::BuildCache => "build-cache",
+            Kind::Log => "log",
         }
     }
 }
@@ -53,7 +57,7 @@ impl Kind {
 /// The cost of removing a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EvictionCost {
-    /// Can be restored by a pull or a build.
+    /// Can be restored by a pull or a build, or is a log.
     Replaceable,
     /// Exists only on this node, but appears to be temporary.
     Scratch,
@@ -166,9 +170,8 @@ pub fn decide(
 ) -> Vec<Verdict> {
     let fates = each_by_itself(&mut resources, settings, now);
     let mut line: Vec<(Resource, Disposition)> = resources.into_iter().zip(fates).collect();
-    line.sort_by(|(one, _), (other, _)| {
-        (one.used, one.kind, &one.id).cmp(&(other.used, other.kind, &other.id))
-    });
+    // Logs come first, and keep the order in which they were listed.
+    line.sort_by_cached_key(|(it, _)| (it.kind != Kind::Log).then(|| (it.used, it.kind, it.id.clone())));
     limit_cache(
         &mut line,
         settings.build_cache_size.unwrap_or((disk.size / CACHE_DISK_DIVISOR).max(MIN_CACHE_LIMIT)),
@@ -222,6 +225,8 @@ fn by_age(resource: &Resource, settings: &Settings, now: Timestamp) -> Dispositi
         Kind::Volume => settings.volume_age,
         Kind::Image => settings.image_age,
         Kind::BuildCache => settings.build_cache_age,
+        // The engine expires logs, even if garbage collection is off.
+        Kind::Log => None,
     };
     let least = match (&resource.eviction_cost, age) {
         (EvictionCost::Kept(reason), _) => return Disposition::Stays(reason.clone()),

@@ -10,6 +10,7 @@ use gantry_cluster::UsageScope;
 use gantry_engine::Event;
 use gantry_images::eviction::Victim;
 use gantry_model::digest::Digest;
+use gantry_model::id::ContainerId;
 use jiff::SignedDuration;
 use std::error::Error;
 use std::sync::Arc;
@@ -27,6 +28,10 @@ pub async fn execute(gc: &Collector, verdicts: &mut [Verdict], seen: &Observatio
             (Kind::Volume, _, Some((view, contents))) => {
                 gc.node.engine.volumes.collect(view, *contents).await
             }
+            (Kind::Log, ..) => match ContainerId::parse(id) {
+                Ok(id) => gc.node.engine.processes.remove_retained_log(id).await.map(|()| true),
+                Err(_) => Ok(false),
+            },
             (Kind::BuildCache, ..) if !seen.steps.contains(id) => {
                 of_builder.push(verdict);
                 continue;
@@ -120,7 +125,11 @@ fn conclude(gc: &Collector, verdict: &mut Verdict, seen: &Observations, is_gone:
         }
         gc.node.engine.publish(Event::local("image", "delete", &resource.id).with("name", &resource.id));
     }
-    let kind = if resource.kind == Kind::BuildCache { "builder" } else { resource.kind.as_str() };
+    let kind = match resource.kind {
+        Kind::BuildCache => "builder",
+        Kind::Log => "daemon",
+        other => other.as_str(),
+    };
     let event = Event::local(kind, "collect", &resource.id).with("name", &resource.name);
     gc.node.engine.publish(event.with("reason", fate.reason()).with("reclaimed", bytes.to_string()));
 }

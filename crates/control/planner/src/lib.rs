@@ -19,7 +19,7 @@
 //! - `stateful`: [`backup`], [`member`], [`plan_spec`].
 //! - `storage`: [`cluster_volume`], [`volume`], [`volume_move`], [`volume_standby`].
 //! - `images`: [`image_distribution`].
-//! - `monitoring`: [`history`], [`notification`].
+//! - `monitoring`: [`history`], [`logs`], [`notification`].
 //! - `tenancy`: [`offer`], [`qos_class`], [`team`].
 //! - `nodes`: [`clock`], [`failure_detector`], [`lease`], [`maintenance`], [`manager_replacement`],
 //!   [`membership`], [`node_name`], [`node_pool`], [`node_rollout`], [`rebalance`], [`upgrade`].
@@ -67,7 +67,7 @@ mod workloads;
 
 pub use collections::{number_set, radix, table};
 pub use images::image_distribution;
-pub use monitoring::{history, notification};
+pub use monitoring::{history, logs, notification};
 pub use nodes::{
     clock, failure_detector, lease, maintenance, manager_replacement, membership, node_name, node_pool,
     node_rollout, rebalance, upgrade,

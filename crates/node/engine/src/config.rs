@@ -57,6 +57,10 @@ pub struct EngineConfig {
     pub default_log_max_file: u32,
     /// Whether rotated log files are compressed by default.
     pub default_log_compress: bool,
+    /// How long the log of a service's container is kept after the container is removed.
+    pub log_retention_age: std::time::Duration,
+    /// The total size of those logs in bytes, or `None` for 5% of the disk.
+    pub log_retention_size: Option<u64>,
     /// Default ulimits of containers.
     pub default_ulimits: Vec<Ulimit>,
     /// Default security options. Containers can override them.
@@ -118,6 +122,8 @@ impl EngineConfig {
             default_log_max_size: 20 << 20,
             default_log_max_file: 5,
             default_log_compress: true,
+            log_retention_age: std::time::Duration::from_secs(30 * 24 * 3600),
+            log_retention_size: None,
             default_ulimits: Vec::new(),
             default_security: SecurityOptions::default(),
             default_ipc: IpcMode::Private,

@@ -91,7 +91,7 @@ pub use events::Event;
 pub use futures_util::future::BoxFuture;
 pub use log_driver::{check_log_defaults, check_log_options, log_drivers};
 pub use plugins::{ManagedPlugins, PluginSource};
-pub use processes::Processes;
+pub use processes::{FoundLine, LogPattern, LogSearch, Processes, RetainedLog, SearchStep};
 pub use record::Rootfs;
 pub use request::is_own_label;
 pub use request::*;

@@ -4,12 +4,18 @@ mod attach;
 mod exec;
 mod forwarding;
 mod logs;
+mod service_logs;
+
+pub use logs::retention::RetainedLog;
+pub use logs::search::{FoundLine, LogPattern, LogSearch};
+pub use service_logs::SearchStep;
 
 use crate::context::Context;
 use crate::index::{ContainerIndex, Scope};
 use exec::Exec;
 use gantry_logging::Forwarders;
 use gantry_model::id::ExecId;
+use logs::retention::Retention;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,6 +26,8 @@ pub struct Processes {
     context: Arc<Context>,
     index: Arc<ContainerIndex>,
     execs: Arc<Mutex<HashMap<ExecId, Arc<Exec>>>>,
+    /// The logs of removed containers.
+    retention: Arc<Retention>,
     /// Forwards logs to external destinations.
     pub(crate) forwarders: Forwarders,
 }
@@ -33,7 +41,8 @@ impl std::fmt::Debug for Processes {
 impl Processes {
     pub(crate) fn new(context: Arc<Context>, index: Arc<ContainerIndex>) -> Self {
         let forwarders = forwarding::forwarders(&context);
-        Self { context, index, execs: Arc::default(), forwarders }
+        let retention = Arc::new(Retention::new(&context.config));
+        Self { context, index, execs: Arc::default(), retention, forwarders }
     }
 
     /// Returns a handle that sees only the containers in `scope`.
@@ -45,8 +54,9 @@ impl Processes {
         Arc::clone(&self.index)
     }
 
-    /// Starts the task that compresses rotated logs.
+    /// Starts the task that compresses rotated logs and expires retained ones.
     pub(crate) fn compress_logs(&self) {
-        gantry_task::spawn(logs::compression::run(Arc::clone(&self.context), Arc::clone(&self.index)));
+        let Self { context, index, retention, .. } = self.clone();
+        gantry_task::spawn(logs::compression::run(context, index, retention));
     }
 }

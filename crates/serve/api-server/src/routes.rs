@@ -36,6 +36,7 @@ mod images;
 mod ingress_config;
 mod jobs;
 mod live_migration;
+mod logs;
 mod maintenance;
 mod migration;
 mod networks;
@@ -105,6 +106,7 @@ fn cluster_routes() -> Routes {
         .merge(nodes::routes())
         .merge(alerts::routes())
         .merge(channels::routes())
+        .merge(logs::routes())
         .merge(services::routes())
         .merge(tasks::routes())
         .merge(jobs::routes())

@@ -111,6 +111,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /services/create /services/{id}/update", Handler),
     ("GET /services/{id}", On(Read, ResourceParam::Service)),
     ("GET /services/{id}/logs", On(Logs, ResourceParam::Service)),
+    ("GET /gantry/logs", Any(Logs, Kind::Service)),
     ("DELETE /services/{id}", On(Delete, ResourceParam::Service)),
     ("POST /gantry/services/{id}/promote /gantry/services/{id}/abort", On(Update, ResourceParam::Service)),
     ("GET /gantry/plans /gantry/backups /gantry/images", Any(Read, Kind::Service)),
@@ -224,6 +225,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/faults/{name}/stop /gantry/injections/stop", All(Operate, Kind::Fault)),
     ("DELETE /gantry/faults/{name}", All(Delete, Kind::Fault)),
     // Internal endpoints that managers call on nodes.
+    ("* /gantry/tasks/logs", Everything),
     ("PUT /gantry/injections", Everything),
     ("* /gantry/injections/survey /gantry/injections/records/{id} /gantry/moves/{container}", Everything),
     ("GET /plugins /plugins/privileges", All(Read, Kind::Plugin)),

@@ -10,6 +10,7 @@
 //! | [`alerts`] | Alert rules and their evaluation |
 //! | [`notifications`] | The controller that records the timeline and sends messages to the channels |
 //! | [`status`] | The alerts of all nodes, for `gantry status` |
+//! | [`log_search`] | Search in the logs of services, on a node and across nodes |
 //! | [`job_trace`] | Export of job events to a file or PostgreSQL |
 //! | [`container_logs`] | Export of container output to OpenTelemetry |
 //!
@@ -28,6 +29,7 @@ pub mod alerts;
 pub mod container_logs;
 pub mod history;
 pub mod job_trace;
+pub mod log_search;
 pub mod metrics;
 pub mod notifications;
 pub mod status;

@@ -2,7 +2,8 @@
 //! undocumented.
 
 use crate::applications::OneOffCreated;
-use crate::content::{Empty, Json, Tar};
+use crate::content::{Empty, Json, JsonLines, Tar};
+use crate::logs::{LogBatch, ServiceLog};
 use gantry_resources::removal::{NodeCleanup, NodeCleanupResult};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,17 @@ endpoints! {
 
     /// Removes what a removed application has left on this node.
     CleanUpNode: POST "/gantry/tasks/cleanup" {} body(NodeCleanup) -> 200 Json<NodeCleanupResult>;
+
+    /// Lists the logs of services on this node.
+    ListNodeLogs: GET "/gantry/tasks/logs" {
+        /// The names or IDs of the services.
+        service: Vec<String>,
+        /// The names of the applications.
+        application: Vec<String>,
+    } -> 200 Json<Vec<ServiceLog>>;
+
+    /// Searches logs on this node.
+    SearchNodeLogs: POST "/gantry/tasks/logs" {} body(Value) -> 200 JsonLines<LogBatch>;
 
     /// Sets the faults that this node injects.
     SetInjections: PUT "/gantry/injections" {} body(Value) -> 200 Json<()>;

@@ -8,7 +8,7 @@
 //! # Modules
 //!
 //! - Workloads: [`applications`], [`jobs`], [`plans`], [`schedulers`], [`images`].
-//! - Administration: [`auth`], [`cluster`], [`node`], [`resources`], [`monitoring`], [`faults`].
+//! - Administration: [`auth`], [`cluster`], [`node`], [`resources`], [`monitoring`], [`logs`], [`faults`].
 //! - Unstable endpoints for Gantry's own components: [`internal`].
 //! - Body formats and the API document: [`content`], [`openapi`].
 //!
@@ -33,6 +33,7 @@ pub mod faults;
 pub mod images;
 pub mod internal;
 pub mod jobs;
+pub mod logs;
 pub mod monitoring;
 pub mod node;
 pub mod openapi;

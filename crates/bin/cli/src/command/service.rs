@@ -7,6 +7,7 @@ pub mod files;
 pub mod hosts;
 pub mod inspect;
 pub mod list;
+pub mod log_search;
 pub mod logs;
 pub mod ps;
 pub mod rebalance;

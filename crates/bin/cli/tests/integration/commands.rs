@@ -240,19 +240,17 @@ fn pruning_volumes_by_age_is_rejected_before_anything_is_removed() {
 }
 
 #[test]
-fn compose_logs_continues_after_an_unreachable_node() {
+fn compose_logs_continues_after_an_unreachable_node_but_not_after_a_broken_response() {
     let services =
         r#"[{"ID": "s", "Spec": {"Name": "shop_db", "Labels": {"com.docker.compose.service": "db"}}}]"#;
-    let tasks = r#"[
-        {"ServiceID": "s", "Slot": 1, "Status": {"ContainerStatus": {"ContainerID": "lost"}}},
-        {"ServiceID": "s", "Slot": 2, "Status": {"ContainerStatus": {"ContainerID": "live"}}}]"#;
-    let daemon = ScriptedDaemon::start(&[
-        ("GET /info", Answer::Plain(200, "{}")),
-        ("GET /services", Answer::Plain(200, services)),
-        ("GET /tasks", Answer::Plain(200, tasks)),
-        ("GET /containers/lost/logs", Answer::Plain(503, r#"{"message": "the node is not connected"}"#)),
-        ("GET /containers/live/logs", Answer::Plain(200, "")),
-    ]);
-    assert_eq!(daemon.run(&["compose", "-p", "shop", "logs"]), ExitCode::SUCCESS);
-    assert!(daemon.asked().iter().any(|request| request.starts_with("GET /containers/live/logs")));
+    let logs = |batches| {
+        let daemon = ScriptedDaemon::start(&[
+            ("GET /info", Answer::Plain(200, "{}")),
+            ("GET /services", Answer::Plain(200, services)),
+            ("GET /gantry/logs", Answer::Plain(200, batches)),
+        ]);
+        daemon.run(&["compose", "-p", "shop", "logs"])
+    };
+    assert_eq!(logs("{\"Warnings\": [\"node n2 is down\"]}\n{\"IsLast\": true}\n"), ExitCode::SUCCESS);
+    assert_ne!(logs("{\"Warnings\": [\"node n2 is down\"]}\n"), ExitCode::SUCCESS);
 }

@@ -33,6 +33,8 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
     config.cgroup_parent.clone_from(&settings.cgroup_parent);
     name.clone_into(&mut config.name);
     config.default_log_driver.clone_from(&settings.log_driver);
+    config.log_retention_age = settings.log_retention_age;
+    config.log_retention_size = settings.log_retention_size;
     for (key, text) in &settings.log_opts {
         let invalid = value::in_option("log-opt", key, text);
         match key.as_str() {

@@ -136,6 +136,7 @@ impl Containers {
             if !options.volumes {
                 anonymous.iter().for_each(|volume| self.volumes.disown(volume, used));
             }
+            self.processes.retain_log(container).await;
             if let Err(error) = self.context.records.remove(Table::Containers, container.id.as_str()).await {
                 let _ = container.step(Step::RemoveFailed, "remove");
                 return Err(error);

@@ -8,6 +8,8 @@ pub(crate) mod compression;
 mod feed;
 mod file;
 mod record;
+pub(crate) mod retention;
+pub(crate) mod search;
 
 use crate::context::blocking;
 use crate::error::{Error, Result, io};
@@ -149,6 +151,17 @@ impl Reader {
     /// Returns the next complete lines, or an empty list at the current end of the log.
     fn lines(&mut self) -> Result<Vec<LogLine>> {
         loop {
+            let records = self.records()?;
+            let lines = record::parse_all(&records);
+            if records.is_empty() || !lines.is_empty() {
+                return Ok(lines);
+            }
+        }
+    }
+
+    /// Returns the next complete records unparsed, or nothing at the current end of the log.
+    fn records(&mut self) -> Result<Vec<u8>> {
+        loop {
             // EOF is final only if a newer file already existed before this read.
             let last = self.next.is_empty();
             if self.read().map_err(io("read log", &self.log.path))? == 0 {
@@ -156,11 +169,11 @@ impl Reader {
                     return Ok(Vec::new());
                 }
                 self.next_file();
-                continue;
-            }
-            let lines = self.take_lines();
-            if !lines.is_empty() {
-                return Ok(lines);
+            } else if let Some(end) = memchr::memrchr(b'\n', &self.rest) {
+                let incomplete = self.rest.split_off(end + 1);
+                return Ok(std::mem::replace(&mut self.rest, incomplete));
+            } else if self.rest.len() > MAX_LINE_BYTES {
+                self.rest.clear();
             }
         }
     }
@@ -173,11 +186,12 @@ impl Reader {
             let left = end.saturating_sub(present.file.stream_position()?);
             most = most.min(usize::try_from(left).unwrap_or(CHUNK_SIZE));
         }
-        let old = self.rest.len();
-        self.rest.resize(old + most, 0);
-        let got = present.read(&mut self.rest[old..]);
-        self.rest.truncate(old + *got.as_ref().unwrap_or(&0));
-        got
+        let (old, mut buffer) = (self.rest.len(), vec![0; self.rest.len() + most]);
+        buffer[..old].copy_from_slice(&self.rest);
+        let got = present.read(&mut buffer[old..])?;
+        buffer.truncate(old + got);
+        self.rest = buffer;
+        Ok(got)
     }
 
     fn next_file(&mut self) {
@@ -186,18 +200,6 @@ impl Reader {
         }
         self.file = self.next.pop_front();
         self.rest.clear();
-    }
-
-    fn take_lines(&mut self) -> Vec<LogLine> {
-        let Some(end) = memchr::memrchr(b'\n', &self.rest) else {
-            if self.rest.len() > MAX_LINE_BYTES {
-                self.rest.clear();
-            }
-            return Vec::new();
-        };
-        let lines = record::parse_all(&self.rest[..=end]);
-        self.rest.drain(..=end);
-        lines
     }
 
     /// Waits for more data at the end of the log. Returns false if the log is complete.

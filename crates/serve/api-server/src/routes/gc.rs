@@ -3,7 +3,7 @@
 use crate::daemon::{Daemon, Shared};
 use crate::routing::Routes;
 use gantry_endpoints::node::{GcDecision, GcEntry, GcReport, PreviewGc, RunGc};
-use gantry_gc::{Disposition, GcError, Kind, ReclaimTarget, Report, Verdict};
+use gantry_gc::{Disposition, GcError, ReclaimTarget, Report, Verdict};
 use gantry_http_server::ApiError;
 use gantry_model::error::chain;
 use std::sync::Arc;
@@ -44,13 +44,7 @@ fn entry(Verdict { resource, fate, bytes }: Verdict) -> GcEntry {
         Disposition::Stays(_) => GcDecision::Keep,
     };
     GcEntry {
-        kind: match resource.kind {
-            Kind::Container => "container",
-            Kind::Volume => "volume",
-            Kind::Image => "image",
-            Kind::BuildCache => "build-cache",
-        }
-        .to_owned(),
+        kind: resource.kind.as_str().to_owned(),
         id: resource.id,
         name: resource.name,
         size: bytes,

@@ -3,7 +3,7 @@
 import { ask as request, at } from "./api";
 import { client } from "./everywhere";
 import { askForm } from "./form";
-import { readAll, type Source } from "./logs";
+import { readAll, type Services, type Source } from "./logs";
 import { ask, Card } from "./ui";
 import { bytes, quoted } from "./words";
 
@@ -21,13 +21,13 @@ function logsCommand({ way, path }: Source): string {
   return kind === "gantry" ? `gantry job logs ${job} ${run}` : `${client(way)} ${kind === "containers" ? "" : "service "}logs --timestamps ${id}`;
 }
 
-export function askForLogs(of: Source[]): void {
+export function askForLogs(of: Source[], services?: Services): void {
   const name = document.querySelector("h1")?.textContent ?? "gantry";
   ask({
     title: `Download the logs of ${name}`, verb: "Download", text: "The file has the complete logs, regardless of the search and the level.",
     command: () => of.map(logsCommand).join("\n"),
     run: async () => {
-      const text = (await readAll(of)).map(({ time, source, text }) => `${time && `${time} `}${source && `${source} | `}${text}\n`);
+      const text = (await readAll(of, services)).map(({ time, source, text }) => `${time && `${time} `}${source && `${source} | `}${text}\n`);
       return save(`${name}.log`, new Blob(text));
     },
   });

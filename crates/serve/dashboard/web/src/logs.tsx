@@ -6,6 +6,7 @@ import { nodeName, tasks } from "./live";
 import { isContinued, LEVELS, levelOf, type Level } from "./levels";
 import { chosenPeriod, logsOf, pageWithLogs, type Period } from "./period";
 import { to } from "./route";
+import type { LogBatch, LogSource } from "./schema";
 import { Card, Opener, Trouble } from "./ui";
 import { dateTime, many } from "./words";
 
@@ -13,6 +14,8 @@ import { dateTime, many } from "./words";
 const KEPT = 5_000;
 /** Maximum number of lines to append per batch. */
 const AT_ONCE = 1_000;
+/** Maximum number of lines that a search of services reads. */
+const SEARCHED = 100_000;
 /** Search debounce delay, in milliseconds. */
 const TYPING = 300;
 
@@ -23,6 +26,7 @@ interface Line {
   source: string;
   text: string;
   level?: Level | undefined;
+  isContext?: boolean | undefined;
 }
 
 /** Decodes a multiplexed stream (8-byte header plus payload) or raw TTY output into lines. */
@@ -103,6 +107,7 @@ function row(line: Line): HTMLElement {
   const row = document.createElement("div");
   const { level } = line;
   row.dataset.level = level ?? "";
+  if (line.isContext) row.className = "context";
   const add = (tag: string, text: string, title = "") => {
     const part = document.createElement(tag);
     part.textContent = text;
@@ -128,26 +133,79 @@ export interface Source {
   isService?: boolean;
 }
 
+/** The services whose nodes search the logs, including those of removed containers. */
+export type Services = { application: string } | { service: string };
+
 /** The log filter. */
 interface Wanted {
-  /** Lowercase search text. */
+  /** The text or regular expression to find, ignoring case. */
   words: string;
+  isRegex?: boolean;
   /** Number of levels to show, most severe first; 0 shows all lines. */
   worst: number;
   period?: Period | undefined;
+  /** Number of lines around each match. Only for services. */
+  context?: number;
+  /** A release number. Only for services. */
+  release?: string;
+}
+
+/** Returns a test for the text of a line. Throws if the regular expression is invalid. */
+function matcher({ words, isRegex }: Wanted): (text: string) => boolean {
+  const [regex, lower] = [isRegex ? new RegExp(words, "i") : undefined, words.toLowerCase()];
+  return (text) => regex?.test(text) ?? text.toLowerCase().includes(lower);
+}
+
+/** Sets a line's level, and returns whether that is wanted. `levels` has the last level of each task, which stack traces inherit. */
+function hasLevel(line: Line, levels: Map<string, Level | undefined>, worst: number): boolean {
+  line.level = levelOf(line.text) ?? (isContinued(line.text) ? levels.get(line.task ?? "") : undefined);
+  levels.set(line.task ?? "", line.level);
+  return worst === 0 || LEVELS.slice(0, worst).includes(line.level as Level);
+}
+
+/** Returns when a search began, in Unix seconds by the node's clock. Following resumes there, to get the lines written in the meantime. */
+const startOf = (answer: Response) => Date.parse(answer.headers.get("Date") ?? new Date().toISOString()) / 1000 - 1;
+
+/** Pads the fraction of a timestamp to nine digits, so that timestamps sort as text. */
+const sortable = (time: string) => time.replace(/(?:\.(\d+))?Z$/, (_, digits = "") => `.${digits.padEnd(9, "0")}Z`);
+
+/** Has the nodes search the logs of services. Returns the reasons why the result is incomplete. */
+async function searchServices(of: Services, wanted: Wanted, limit: number, signal: AbortSignal, found: (lines: Line[], start: number) => void): Promise<string[]> {
+  const { words, isRegex, worst, period, context, release } = wanted;
+  const query = Object.entries({ ...of, all: 1, limit, since: period?.[0], until: period?.[1], release, pattern: words, fixed: !isRegex, ignoreCase: 1, context });
+  const text = new URLSearchParams(query.filter(([, value]) => value).map(([key, value]) => [key, String(value)]));
+  const answer = await request(at("here", `/gantry/logs?${text}`), { signal });
+  const pieces = answer.body?.pipeThrough(new TextDecoderStream()).getReader();
+  const [levels, warnings] = [new Map<string, Level | undefined>(), [] as string[]];
+  let [sources, rest] = [[] as LogSource[], ""];
+  for (let piece = await pieces?.read(); piece && !piece.done; piece = await pieces?.read()) {
+    const records = (rest + piece.value).split("\n");
+    rest = records.pop() ?? "";
+    for (const batch of records.map((record) => JSON.parse(record) as Partial<LogBatch>)) {
+      sources = batch.Sources ?? sources;
+      warnings.push(...(batch.Warnings ?? []));
+      const lines = (batch.Lines ?? []).map(({ Source, Time, Text, IsContext }): Line => {
+        const { Log: log, Hostname: hostname } = sources[Source] as LogSource;
+        const source = `${"application" in of ? `${log.ServiceName.replace(`${of.application}_`, "")}.` : ""}${log.Slot || hostname}`;
+        return { time: sortable(Time), task: log.TaskID, source, text: Text.replace(/\n$/, "").replace(ESCAPES, ""), isContext: IsContext };
+      });
+      found(lines.filter((line) => hasLevel(line, levels, worst) || line.isContext), startOf(answer));
+      if (batch.IsLast) return warnings;
+    }
+  }
+  return [...warnings, "the connection was lost"];
 }
 
 /** Reads one source: optionally searches its history, then follows it. */
 class Reader {
   /** The latest timestamp per task, since lines from different tasks arrive out of order. */
   private readonly seen = new Map<string, string>();
-  /** The last level per task, which stack trace lines inherit. */
   private readonly levels = new Map<string, Level | undefined>();
   /** The timestamp from which the next connection resumes. */
   private since = "";
   private socket?: WebSocket;
 
-  constructor(private readonly source: Source, private readonly wanted: Wanted, private readonly stop: AbortSignal) {
+  constructor(readonly source: Source, private readonly wanted: Wanted, private readonly stop: AbortSignal) {
     stop.addEventListener("abort", () => this.socket?.close());
   }
 
@@ -159,28 +217,30 @@ class Reader {
   /** Returns the matching lines that are newer than `known`. */
   private take(texts: string[], known: ReadonlyMap<string, string>): Line[] {
     const { name, isService = false } = this.source;
-    const { words, worst } = this.wanted;
+    const matches = matcher(this.wanted);
     return texts.map((text) => read(text, isService)).filter((line) => {
       const task = line.task ?? "";
       if (line.time && line.time <= (known.get(task) ?? "")) return false;
       if (line.time > (this.seen.get(task) ?? "")) this.seen.set(task, line.time);
       if (name) line.source = line.source ? `${name}.${line.source}` : name;
-      line.level = levelOf(line.text) ?? (isContinued(line.text) ? this.levels.get(task) : undefined);
-      this.levels.set(task, line.level);
-      // Lines without a timestamp come from the daemon and may report a node missing from the search.
-      if (!line.time) return true;
-      return `${line.source} ${line.text}`.toLowerCase().includes(words) && (worst === 0 || LEVELS.slice(0, worst).includes(line.level as Level));
+      // Lines without a timestamp come from the daemon and may report a missing node.
+      return (hasLevel(line, this.levels, this.wanted.worst) && matches(line.text)) || !line.time;
     });
   }
 
-  /** Searches the entire log or the period, keeping only matches in memory. */
-  async search(found: (lines: Line[], searched: number) => void): Promise<void> {
+  /** Makes `follow` continue after a search that began at `start`, in Unix seconds, and found `lines`. */
+  resumeAfter(start: number, lines: Line[]): void {
+    this.since = String(start);
+    for (const { task = "", time } of lines) if (time > (this.seen.get(task) ?? "")) this.seen.set(task, time);
+  }
+
+  /** Searches the entire log or the period in the browser, keeping only matches in memory. */
+  async search(found: (lines: Line[]) => void): Promise<void> {
     const { period } = this.wanted;
     const answer = await request(this.address(`tail=all${period ? `&since=${period[0]}&until=${period[1]}` : ""}`), { signal: this.stop });
-    // Resume from the start of the search, by the node's clock, to get lines written in the meantime.
-    this.since = String(Date.parse(answer.headers.get("Date") ?? new Date().toISOString()) / 1000 - 1);
+    this.resumeAfter(startOf(answer), []);
     const frames = new Frames(answer.headers.get("Content-Type"));
-    const take = (texts: string[]) => found(this.take(texts, new Map()), texts.length);
+    const take = (texts: string[]) => found(this.take(texts, new Map()));
     const pieces = answer.body?.getReader();
     for (let piece = await pieces?.read(); piece?.value; piece = await pieces?.read()) take(frames.take(piece.value));
     take(frames.end());
@@ -224,26 +284,43 @@ class Reader {
 
 const inOrder = (lines: Line[]) => lines.sort((a, b) => Number(a.time > b.time) - Number(a.time < b.time));
 
-/** Returns the complete logs of all sources, in order. */
-export async function readAll(of: Source[]): Promise<Line[]> {
-  const all: Line[][] = [];
-  await Promise.all(of.map((source) => new Reader(source, { words: "", worst: 0 }, new AbortController().signal).search((lines) => all.push(lines))));
-  return inOrder(all.flat());
+/** Searches all sources, the nodes doing that for `services`. Returns the reasons why the result is incomplete. */
+async function searchAll(readers: Reader[], services: Services | undefined, wanted: Wanted, limit: number, signal: AbortSignal, found: (lines: Line[]) => void): Promise<string[]> {
+  const covered = readers.filter((reader) => services && reader.source.isService);
+  const ends = await Promise.allSettled([
+    ...readers.filter((reader) => !covered.includes(reader) && !wanted.release).map((reader) => reader.search(found).then(() => [])),
+    services ? searchServices(services, wanted, limit, signal, (lines, start) => {
+      covered.forEach((reader) => reader.resumeAfter(start, lines));
+      found(lines);
+    }) : [],
+  ]);
+  return ends.flatMap((end) => (end.status === "rejected" ? [end.reason.message] : end.value));
+}
+
+/** Returns the complete logs of all sources, in order. Fails if a part is missing and there is nothing else. */
+export async function readAll(of: Source[], services?: Services): Promise<Line[]> {
+  const [all, wanted, { signal }] = [[] as Line[][], { words: "", worst: 0 }, new AbortController()];
+  const problems = await searchAll(of.map((source) => new Reader(source, wanted, signal)), services, wanted, 0, signal, (lines) => all.push(lines));
+  const lines = inOrder(all.flat());
+  if (lines.length === 0 && problems.length > 0) throw new Error(problems.join("; "));
+  return [...problems.map((problem) => ({ time: "", source: "", text: `gantry: ${problem}` })), ...lines];
 }
 
 /** Search progress. */
 interface Search {
   found: number;
-  searched: number;
   isOver: boolean;
 }
 
-function outcome({ found, searched, isOver }: Search): string {
-  if (!isOver) return `Searching: ${found} of ${many(searched, "line")} so far…`;
-  return `Found ${found} of ${many(searched, "line")}${found > KEPT ? ` (showing the last ${KEPT})` : ""}.`;
+function outcome({ found, isOver }: Search): string {
+  if (!isOver) return `Searching: ${many(found, "line")} so far…`;
+  return `Found ${many(found, "line")}${found > KEPT ? ` (showing the last ${KEPT})` : ""}.`;
 }
 
-export function Logs({ of }: { of: Source[] }) {
+export function Logs({ of, services }: { of: Source[]; services?: Services | undefined }) {
+  const [isRegex, setRegex] = useState(false);
+  const [context, setContext] = useState(0);
+  const [release, setRelease] = useState("");
   const box = useRef<HTMLDivElement>(null);
   const [search, setSearch] = useState("");
   const [words, setWords] = useState("");
@@ -258,14 +335,15 @@ export function Logs({ of }: { of: Source[] }) {
   followed.current = isFollowed;
 
   useEffect(() => {
-    const timer = setTimeout(() => setWords(search.toLowerCase()), TYPING);
+    const timer = setTimeout(() => setWords(search), TYPING);
     return () => clearTimeout(timer);
   }, [search]);
 
   useEffect(() => {
     const stop = new AbortController();
-    const isSearch = words !== "" || worst > 0 || period !== undefined;
-    const readers = of.map((source) => new Reader(source, { words, worst, period }, stop.signal));
+    const isSearch = words !== "" || worst > 0 || period !== undefined || release !== "" || of.length === 0;
+    const wanted = { words, isRegex, worst, period, context, release };
+    const readers = of.map((source) => new Reader(source, wanted, stop.signal));
     const show = (lines: Line[]) => {
       const place = box.current;
       if (!place || lines.length === 0) return;
@@ -275,7 +353,7 @@ export function Logs({ of }: { of: Source[] }) {
       if (followed.current) place.scrollTop = place.scrollHeight;
     };
     let pending: Line[] = [];
-    const state: Search = { found: 0, searched: 0, isOver: !isSearch };
+    const state: Search = { found: 0, isOver: !isSearch };
     const timer = setInterval(() => {
       if (!state.isOver) return setProgress({ ...state });
       const lines = inOrder(pending);
@@ -287,21 +365,25 @@ export function Logs({ of }: { of: Source[] }) {
     const add = (lines: Line[]) => lines.forEach((line) => pending.push(line));
     const begin = async () => {
       if (isSearch) {
-        const ends = await Promise.allSettled(readers.map((reader) => reader.search((lines, searched) => {
+        const failed = await searchAll(readers, services, wanted, SEARCHED, stop.signal, (lines) => {
           add(lines);
-          state.found += lines.filter((line) => line.time).length;
-          state.searched += searched;
+          state.found += lines.filter((line) => line.time && !line.isContext).length;
           if (pending.length > 2 * KEPT) pending = inOrder(pending).slice(-KEPT);
-        })));
+        });
         if (stop.signal.aborted) return;
-        const failed = ends.flatMap((end) => (end.status === "rejected" ? [end.reason.message] : []));
         if (failed.length > 0) setUnsearched(`Search results are incomplete: ${failed.join("; ")}`);
         show(inOrder(pending));
         pending = [];
         state.isOver = true;
         setProgress({ ...state });
       }
-      if (!period) readers.forEach((reader) => reader.follow(Math.ceil(AT_ONCE / of.length), add, setError));
+      if (period || release) return;
+      try {
+        matcher(wanted);
+      } catch {
+        return setError("New lines are not shown, because the browser does not support this regular expression.");
+      }
+      readers.forEach((reader) => reader.follow(Math.ceil(AT_ONCE / of.length), add, setError));
     };
     box.current?.replaceChildren();
     setCount(0);
@@ -314,7 +396,7 @@ export function Logs({ of }: { of: Source[] }) {
       stop.abort();
       clearInterval(timer);
     };
-  }, [JSON.stringify(of), words, worst, String(period)]);
+  }, [JSON.stringify(of), words, isRegex, worst, context, release, String(period)]);
 
   const scrolled = () => {
     const place = box.current;
@@ -330,6 +412,15 @@ export function Logs({ of }: { of: Source[] }) {
   const aside = (
     <div class="tools">
       <input type="search" placeholder="Search logs" aria-label="Search logs" value={search} onInput={(event) => setSearch(event.currentTarget.value)} />
+      <label><input type="checkbox" checked={isRegex} onChange={(event) => setRegex(event.currentTarget.checked)} /> Regular expression</label>
+      {services && (
+        <select aria-label="Lines of context" value={context} onChange={(event) => setContext(Number(event.currentTarget.value))}>
+          {[0, 3, 10, 50].map((lines) => <option value={lines}>{lines === 0 ? "No context" : `${lines} lines of context`}</option>)}
+        </select>
+      )}
+      {services && "application" in services && (
+        <input type="number" min={1} placeholder="Release" aria-label="Release" value={release} onChange={(event) => setRelease(event.currentTarget.value)} />
+      )}
       <select aria-label="Log level" value={worst} onChange={(event) => setWorst(Number(event.currentTarget.value))}>
         <option value={0}>All levels</option>
         <option value={3}>Info and above</option>
@@ -339,7 +430,7 @@ export function Logs({ of }: { of: Source[] }) {
       {bound(0, "Since")}
       {bound(1, "Until")}
       {page && <button type="button" onClick={() => (location.hash = period ? to(...page, "log") : logsOf(page, [now() - 3_600, now()]))}>{period ? "Follow" : "Choose a period"}</button>}
-      <Opener open={async () => (await import("./download")).askForLogs(of)}>Download</Opener>
+      <Opener open={async () => (await import("./download")).askForLogs(of, services)}>Download</Opener>
     </div>
   );
   return (
@@ -348,7 +439,7 @@ export function Logs({ of }: { of: Source[] }) {
       <div class="log" ref={box} onScroll={scrolled} tabIndex={0} role="log" aria-label="Logs" aria-live="off" />
       <p class="quiet">
         <span role="status" aria-busy={progress?.isOver === false}>{progress && `${outcome(progress)} `}</span>
-        {period ? "" : count === 0 && !progress ? "No logs yet." : isFollowed ? "Following logs." : "Scroll to the bottom to follow logs."}
+        {period || release || of.length === 0 ? "" : count === 0 && !progress ? "No logs yet." : isFollowed ? "Following logs." : "Scroll to the bottom to follow logs."}
       </p>
     </Card>
   );

@@ -33,6 +33,7 @@ export const PATHS = {
   ListJobRuns: "/gantry/jobs/{id}/runs",
   InspectJobRun: "/gantry/jobs/{id}/runs/{run}",
   JobRunGraph: "/gantry/jobs/{id}/runs/{run}/graph",
+  SearchLogs: "/gantry/logs",
   ListWindows: "/gantry/maintenance",
   InspectWindow: "/gantry/maintenance/{name}",
   InspectMigration: "/gantry/migration",
@@ -154,6 +155,7 @@ export interface Operations {
   ListJobRuns: { parameters: { id: string; filters?: string; limit?: number; }; response: Array<Run> };
   InspectJobRun: { parameters: { id: string; run: string; }; response: Run };
   JobRunGraph: { parameters: { id: string; run: string; }; response: Array<Run> };
+  SearchLogs: { parameters: { service?: Array<string>; application?: string; all?: boolean; release?: number; slot?: number; since?: string; until?: string; tail?: number; pattern?: string; fixed?: boolean; ignoreCase?: boolean; context?: number; limit?: number; }; response: LogBatch };
   ListWindows: { parameters: {  }; response: Array<WindowView> };
   InspectWindow: { parameters: { name: string; }; response: WindowView };
   InspectMigration: { parameters: {  }; response: MigrationStatus | null };
@@ -391,7 +393,7 @@ export type ImageOptions = { Subpath?: string; };
 export type ImageOptionsInput = { Subpath?: string; };
 export type IngressConfigInput = { Constraints?: Array<string>; ExposedByDefault?: boolean; HTTP?: EntryPointConfigInput; HTTPS?: EntryPointConfigInput; HTTPSRedirect?: HttpsRedirectInput; Middlewares?: Record<string, Record<string, string>>; ServersTransports?: Record<string, ServersTransportInput>; };
 export type IngressConfigResource = { Kind: "ingress-config"; Metadata: Metadata; Spec: IngressConfigInput; Status: null; };
-export type IngressRoute = { CertificateUntil?: number | null; Port: number; Route: string; Service: string; Tasks: number; Trouble: string; URLs: Array<string>; };
+export type IngressRoute = { CertificateUntil?: number | null; Port: number; Route: string; Service: string; StartPeriodLeft?: number | null; Tasks: number; Trouble: string; URLs: Array<string>; };
 export type InitContainer = { Command?: Array<string>; Env?: Array<string>; Image?: string; PerReplica?: boolean; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type InitContainerInput = { Command?: Array<string>; Env?: Array<string>; Image?: string; PerReplica?: boolean; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type Injection = { EndsAt: string; Fault: string; Name: string; Node: string; Peers: Array<Subnet> | null; Round: number; Settings: FaultSettings; Victim: Victim; };
@@ -409,8 +411,11 @@ export type Lifecycle = "swarm" | "compose" | "one-off" | "once";
 export type LifecycleInput = "swarm" | "compose" | "one-off" | "once";
 export type ListeningSocket = { Name: string; Port: Port; };
 export type ListeningSocketInput = { Name: string; Port: PortInput; };
+export type LogBatch = { IsLast: boolean; Lines?: Array<LogLine>; Sources?: Array<LogSource>; Warnings?: Array<string>; };
 export type LogDriver = { Name: string; Options?: Record<string, string>; };
 export type LogDriverInput = { Name?: string; Options?: Record<string, string>; };
+export type LogLine = { IsContext?: boolean; IsStderr?: boolean; Source: number; Text: string; Time: string; };
+export type LogSource = { Hostname: string; Log: ServiceLog; };
 export type LostNode = { Hostname: string; Labels: Record<string, string>; Replacement: string; };
 export type Machine = { HasData: boolean; IdleSince: string | null; Message: string; NodeID: string; Phase: MachinePhase; Since: string; UnhealthySince: string | null; };
 export type MachinePhase = "creating" | "running" | "draining" | "deleting" | "unknown";
@@ -562,6 +567,7 @@ export type SelectorInput = { Except?: Array<string>; Labels?: Record<string, st
 export type SelinuxContext = { Disable: boolean; Level: string; Role: string; Type: string; User: string; };
 export type SelinuxContextInput = { Disable?: boolean; Level?: string; Role?: string; Type?: string; User?: string; };
 export type ServersTransportInput = { InsecureSkipVerify?: boolean; RootCAs?: Array<string>; ServerName?: string; };
+export type ServiceLog = { Application: string; ConfigHash: string; ContainerID: string; Created: string; NodeID: string; Removed: string | null; ServiceID: string; ServiceKey: string; ServiceName: string; Slot: number; TaskID: string; Team: string; };
 export type ServiceSpec = { EndpointSpec?: EndpointSpec | null; Labels: Record<string, string>; Mode: { Global?: Empty | null; GlobalJob?: Empty | null; Replicated?: Replicated | null; ReplicatedJob?: ReplicatedJob | null; }; Name: string; Networks?: Array<NetworkAttachmentConfig> | null; RollbackConfig?: UpdateConfig | null; TaskTemplate: TaskSpec; UpdateConfig?: UpdateConfig | null; };
 export type ServiceSpecInput = { EndpointSpec?: EndpointSpecInput | null; Labels?: Record<string, string>; Mode?: { Global?: EmptyInput | null; GlobalJob?: EmptyInput | null; Replicated?: ReplicatedInput | null; ReplicatedJob?: ReplicatedJobInput | null; }; Name?: string; Networks?: Array<NetworkAttachmentConfigInput> | null; RollbackConfig?: UpdateConfigInput | null; TaskTemplate?: TaskSpecInput; UpdateConfig?: UpdateConfigInput | null; };
 export type Severity = "critical" | "warning";

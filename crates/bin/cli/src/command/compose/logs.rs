@@ -1,12 +1,13 @@
 //! `gantry compose logs`: prints an application's logs, prefixed with container names.
 //!
-//! Logs from before a service's last update are not shown. This matches Docker Compose, where an update
-//! recreates the container and discards its old logs.
+//! Unless a flag asks for the past, logs from before a service's last update are not shown. This matches
+//! Docker Compose, where scripts wait for a line of the new container.
 
 use super::containers::Nodes;
 use super::{Files, project};
 use crate::client::{Call, Query, frames, segment};
 use crate::command::service::converge::is_current;
+use crate::command::service::log_search::{self, Selection};
 use crate::command::service::logs::Lines;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -14,8 +15,9 @@ use crate::json::JsonPath;
 use crate::units;
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use gantry_endpoints::logs::{LogSource, SearchLogs};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
@@ -25,27 +27,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Arguments of `gantry compose logs`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Follow log output
-    #[arg(short, long)]
-    follow: bool,
     /// Don't print prefix in logs
     #[arg(long)]
     no_log_prefix: bool,
-    /// Show logs since a timestamp or relative time (e.g., 42m)
-    #[arg(long)]
-    since: Option<String>,
-    /// Show logs before a timestamp or relative time (e.g., 42m)
-    #[arg(long)]
-    until: Option<String>,
-    /// Number of lines to show from the end of the logs for each container
-    #[arg(short = 'n', long, default_value = "all")]
-    tail: String,
-    /// Show timestamps
-    #[arg(short, long)]
-    timestamps: bool,
+    #[command(flatten)]
+    selection: Selection,
     /// Index of the container if the service has multiple replicas
     #[arg(long)]
-    index: Option<i64>,
+    index: Option<u64>,
     /// Accepted for compatibility; output is never colored
     #[arg(long, hide = true)]
     no_color: bool,
@@ -74,14 +63,31 @@ struct Writer {
 /// Prints the logs of the selected services.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = files.name(context).await?;
-    if arguments.follow {
+    let selection = &arguments.selection;
+    if selection.follow {
         return until(&name, &arguments, std::future::pending::<Result<()>>(), context).await.map(drop);
     }
-    let (width, nodes) = (width(&name, &arguments, context).await?, Nodes::read(context).await?);
-    for writer in writers(&name, &arguments, context).await? {
-        print(&writer, None, width, &arguments, &nodes).await?;
+    if !selection.is_all() {
+        let chosen = project::chosen(&name, &arguments.services, context).await?;
+        super::mention_jobs(&chosen, "logs");
+        if chosen.is_empty() {
+            message!("Application {name} has no services. To see the logs of removed ones, add --all.");
+            return Ok(());
+        }
     }
-    Ok(())
+    let (service, slot) = (arguments.services.clone(), arguments.index);
+    let request = SearchLogs { application: Some(name), service, slot, ..selection.request()? };
+    let prefixes = |sources: &[LogSource]| {
+        let replicas = BTreeSet::from_iter(sources.iter().map(|it| (it.log.key(), it.log.slot)));
+        let name = |LogSource { log, .. }: &LogSource| match replicas.len() == sources.len() {
+            true => format!("{}-{}", log.key(), log.slot),
+            false => format!("{}-{} {}", log.key(), log.slot, units::short_id(log.task_id.as_str())),
+        };
+        let width = sources.iter().map(|source| name(source).len()).max().unwrap_or_default();
+        let prefix = |source| (!arguments.no_log_prefix).then(|| format!("{:<width$}", name(source)));
+        sources.iter().map(prefix).collect()
+    };
+    log_search::print(request, prefixes, (selection.timestamps, false), context).await
 }
 
 /// Returns the width of the log prefix column. If any selected service is a job, also prints a hint to use
@@ -170,7 +176,7 @@ async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result
     let has_written = |task: &&Value| match task.text("Status.State") {
         "ready" | "preparing" | "accepted" => false,
         // The log stream of a container that has not started yet would end immediately.
-        "starting" => !arguments.follow || !task.text("Status.GantryCondition").is_empty(),
+        "starting" => !task.text("Status.GantryCondition").is_empty(),
         _ => true,
     };
     let writer = |all: &[&Value]| {
@@ -178,7 +184,7 @@ async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result
         let service = chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"))?;
         // A replica that has moved to another node has left its log in another container.
         let is_same = task.at("Spec.ContainerSpec") == service.at("Spec.TaskTemplate.ContainerSpec");
-        let is_meant = arguments.index.is_none_or(|index| index == task.int("Slot"));
+        let is_meant = arguments.index.is_none_or(|index| i64::try_from(index) == Ok(task.int("Slot")));
         let key = project::key(service);
         let run = |task: &&Value| (task.text("ID").to_owned(), task.text("Status.Timestamp").to_owned());
         (is_meant && (is_same || is_current(task, service))).then(|| Writer {
@@ -218,7 +224,7 @@ async fn last_run(writer: &Writer, nodes: &Nodes) -> Option<Run> {
     Some(Run { started_at: time("State.StartedAt")?, finished_at: time("State.FinishedAt")? })
 }
 
-/// Prints a container's log, or all of it after `resume_at`.
+/// Follows a container's log, or all of it after `resume_at`.
 async fn print(
     writer: &Writer,
     resume_at: Option<String>,
@@ -226,19 +232,17 @@ async fn print(
     arguments: &Arguments,
     nodes: &Nodes,
 ) -> Result<()> {
-    let moment = |text: &Option<String>| {
-        text.as_deref().map(|text| units::parse_since(text, jiff::Timestamp::now())).transpose()
-    };
+    let (selection, pattern) = (&arguments.selection, arguments.selection.pattern()?);
     // The next run gets a stream of its own.
-    let end = writer.runs.last().filter(|_| writer.has_next_run && arguments.follow).map(|it| it.1.clone());
+    let end = writer.runs.last().filter(|_| writer.has_next_run).map(|it| it.1.as_str());
     let query = Query::new()
         .set("stdout", 1)
         .set("stderr", 1)
-        .set("tail", if resume_at.is_some() { "all" } else { &arguments.tail })
-        .option("since", moment(&resume_at.or_else(|| arguments.since.clone()))?)
-        .option("until", moment(&arguments.until.clone().or(end))?)
-        .flag("timestamps", arguments.timestamps)
-        .flag("follow", arguments.follow);
+        .set("tail", if resume_at.is_some() { "all" } else { &selection.tail })
+        .option("since", log_search::time(resume_at.as_deref().or(selection.since.as_deref()))?)
+        .option("until", log_search::time(selection.until.as_deref().or(end))?)
+        .flag("timestamps", selection.timestamps)
+        .flag("follow", true);
     let call = Call::get(format!("/containers/{}/logs", segment(&writer.id))).query(query);
     let answer = match nodes.at(&writer.node).client.send(call).await {
         // The container has been removed since it was listed.
@@ -254,6 +258,7 @@ async fn print(
     let lines = |to: Box<dyn io::Write + Send>| {
         let (name, is_bare) = (writer.name.clone(), arguments.no_log_prefix);
         Lines::new(to, move |line| if is_bare { line.to_owned() } else { format!("{name:<width$} | {line}") })
+            .matching(pattern.clone(), usize::from(selection.timestamps))
     };
     let copied = if writer.has_terminal {
         frames::copy_raw(reader, lines(Box::new(io::stdout()))).await

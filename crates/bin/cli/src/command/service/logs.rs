@@ -1,5 +1,6 @@
 //! `gantry service logs`: the logs of all tasks, with each line prefixed by its task and node.
 
+use super::log_search::{self, Selection};
 use crate::client::{Call, Query, frames, segment};
 use crate::command::inspect::{Kind, object};
 use crate::command::service::tasks::Names;
@@ -8,7 +9,10 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::units;
 use clap::Args;
+use gantry_endpoints::logs::{LogSource, SearchLogs};
+use gantry_model::service::ServiceSpec;
 use parking_lot::Mutex;
+use regex::Regex;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::io;
@@ -23,9 +27,6 @@ pub struct Arguments {
     /// Show extra details provided to logs
     #[arg(long)]
     details: bool,
-    /// Follow log output
-    #[arg(short, long)]
-    follow: bool,
     /// Do not map IDs to Names in output
     #[arg(long)]
     no_resolve: bool,
@@ -38,15 +39,8 @@ pub struct Arguments {
     /// Do not neatly format logs
     #[arg(long)]
     raw: bool,
-    /// Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)
-    #[arg(long)]
-    since: Option<String>,
-    /// Number of lines to show from the end of the logs
-    #[arg(short = 'n', long, default_value = "all")]
-    tail: String,
-    /// Show timestamps
-    #[arg(short, long)]
-    timestamps: bool,
+    #[command(flatten)]
+    selection: Selection,
     /// Service or task
     #[arg(value_name = "SERVICE|TASK")]
     name: String,
@@ -54,46 +48,85 @@ pub struct Arguments {
 
 /// Prints the log of a service or of one task.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let (path, spec) = match object(Kind::Service, &arguments.name, false, context).await {
-        Ok(service) => (
-            format!("/services/{}/logs", segment(service.text("ID"))),
-            service.at("Spec.TaskTemplate").clone(),
-        ),
+    let (name, selection) = (&arguments.name, &arguments.selection);
+    let can_search = !selection.follow && !arguments.details;
+    let service = match object(Kind::Service, name, false, context).await {
+        Ok(service) => service,
         Err(error) if error.is_not_found() => {
-            let task = object(Kind::Task, &arguments.name, false, context).await;
-            let task =
-                task.map_err(|_| Error::invalid(format!("no such task or service: {}", arguments.name)))?;
-            (format!("/tasks/{}/logs", segment(task.text("ID"))), task.at("Spec").clone())
+            if let Ok(task) = object(Kind::Task, name, false, context).await {
+                let path = format!("/tasks/{}/logs", segment(task.text("ID")));
+                return stream(path, task.at("Spec"), &arguments, context).await;
+            } else if can_search {
+                return search(name, true, &arguments, context).await;
+            }
+            return Err(Error::invalid(format!("no such task or service: {name}")));
+        }
+        // Another team may have taken the name of a removed service.
+        Err(Error::Daemon { status: 403, .. }) if can_search => {
+            return search(name, true, &arguments, context).await;
         }
         Err(error) => return Err(error),
     };
-    let tty = spec.flag("ContainerSpec.TTY");
-    let raw = arguments.raw || tty;
-    let since =
-        arguments.since.as_deref().map(|t| units::parse_since(t, jiff::Timestamp::now())).transpose()?;
+    let spec = serde_json::from_value::<ServiceSpec>(service.at("Spec").clone());
+    if !can_search || spec.is_ok_and(|spec| gantry_model::job::is_job(&spec)) {
+        let path = format!("/services/{}/logs", segment(service.text("ID")));
+        return stream(path, service.at("Spec.TaskTemplate"), &arguments, context).await;
+    }
+    // A script that waits for a line must not find it in the log of an earlier service of this name.
+    let reference = service.text(if selection.is_all() { "Spec.Name" } else { "ID" });
+    // The ends of a month's containers are not what `--tail` asks for.
+    let is_all = selection.is_all() || selection.tail.parse::<usize>().is_err();
+    search(reference, is_all, &arguments, context).await
+}
+
+async fn search(service: &str, all: bool, arguments: &Arguments, context: &Context) -> Result<()> {
+    let request = SearchLogs { service: vec![service.to_owned()], all, ..arguments.selection.request()? };
+    let prefix = |LogSource { log, hostname }: &LogSource| {
+        let (service, node) = match arguments.no_resolve {
+            true => (log.service_id.as_str(), log.node_id.as_str()),
+            false => (log.service_name.as_str(), hostname.as_str()),
+        };
+        let slot = if log.slot == 0 { log.node_id.to_string() } else { log.slot.to_string() };
+        let task = match (arguments.no_task_ids, arguments.no_trunc) {
+            (true, _) => String::new(),
+            (_, true) => format!(".{}", log.task_id),
+            _ => format!(".{}", units::short_id(log.task_id.as_str())),
+        };
+        (!arguments.raw).then(|| format!("{service}.{slot}{task}@{node}   "))
+    };
+    let prefixes = |sources: &[LogSource]| sources.iter().map(prefix).collect();
+    log_search::print(request, prefixes, (arguments.selection.timestamps, true), context).await
+}
+
+/// Prints a stream of Docker's API. `spec` is that of its tasks.
+async fn stream(path: String, spec: &Value, arguments: &Arguments, context: &Context) -> Result<()> {
+    let (selection, tty) = (&arguments.selection, spec.flag("ContainerSpec.TTY"));
+    let (raw, pattern) = (arguments.raw || tty, selection.pattern()?);
     let query = Query::new()
         .set("stdout", 1)
         .set("stderr", 1)
-        .option("since", since)
-        .flag("timestamps", arguments.timestamps)
-        .flag("follow", arguments.follow)
-        .set("tail", &arguments.tail)
+        .option("since", log_search::time(selection.since.as_deref())?)
+        .option("until", log_search::time(selection.until.as_deref())?)
+        .flag("timestamps", selection.timestamps)
+        .flag("follow", selection.follow)
+        .set("tail", &selection.tail)
         .flag("details", arguments.details || !raw);
-    let response = context.client.send(Call::get(path).query(query)).await?;
-    let reader = frames::reader(response);
-    let result = if tty {
-        frames::copy_raw(reader, tokio::io::stdout()).await
-    } else if raw {
-        frames::copy_framed(reader, tokio::io::stdout(), tokio::io::stderr()).await.map_err(io::Error::from)
-    } else {
-        let labels = Arc::new(Labels::read(&arguments, context).await?);
-        let lines = |to: Box<dyn io::Write + Send>| {
-            let labels = Arc::clone(&labels);
-            Lines::new(to, move |line| labels.line(line))
-        };
-        frames::copy_framed(reader, lines(Box::new(io::stdout())), lines(Box::new(io::stderr())))
+    let reader = frames::reader(context.client.send(Call::get(path).query(query)).await?);
+    let labels = if raw { None } else { Some(Arc::new(Labels::read(arguments, context).await?)) };
+    let words = usize::from(selection.timestamps) + usize::from(arguments.details || !raw);
+    let lines = |to: Box<dyn io::Write + Send>| {
+        let labels = labels.clone();
+        let change = move |line: &str| labels.as_ref().map_or_else(|| line.to_owned(), |it| it.line(line));
+        Lines::new(to, change).matching(pattern.clone(), words)
+    };
+    let (stdout, stderr) = (lines(Box::new(io::stdout())), lines(Box::new(io::stderr())));
+    let result = match (tty, raw && pattern.is_none()) {
+        (true, true) => frames::copy_raw(reader, tokio::io::stdout()).await,
+        (true, false) => frames::copy_raw(reader, stdout).await,
+        (false, true) => frames::copy_framed(reader, tokio::io::stdout(), tokio::io::stderr())
             .await
-            .map_err(io::Error::from)
+            .map_err(io::Error::from),
+        (false, false) => frames::copy_framed(reader, stdout, stderr).await.map_err(io::Error::from),
     };
     result.map_err(Error::printing("read the log"))
 }
@@ -118,7 +151,7 @@ impl Labels {
             by_task: Mutex::default(),
             names,
             tasks,
-            timestamps: arguments.timestamps,
+            timestamps: arguments.selection.timestamps,
             details: arguments.details,
             no_task_ids: arguments.no_task_ids,
             no_trunc: arguments.no_trunc,
@@ -161,13 +194,20 @@ impl Labels {
 pub struct Lines {
     to: Box<dyn io::Write + Send>,
     change: Box<dyn Fn(&str) -> String + Send>,
+    /// A pattern, and the number of words that precede the text to which it applies.
+    filter: Option<(Regex, usize)>,
     rest: Vec<u8>,
 }
 
 impl Lines {
     /// Creates a writer that passes each line through `change` and writes it to `to`.
     pub fn new(to: Box<dyn io::Write + Send>, change: impl Fn(&str) -> String + Send + 'static) -> Lines {
-        Lines { to, change: Box::new(change), rest: Vec::new() }
+        Lines { to, change: Box::new(change), filter: None, rest: Vec::new() }
+    }
+
+    /// Drops the lines that do not match `pattern` after their first `words` words.
+    pub fn matching(self, pattern: Option<Regex>, words: usize) -> Lines {
+        Lines { filter: pattern.map(|pattern| (pattern, words)), ..self }
     }
 }
 
@@ -180,8 +220,15 @@ impl AsyncWrite for Lines {
         self.rest.extend_from_slice(bytes);
         while let Some(end) = self.rest.iter().position(|b| *b == b'\n') {
             let line: Vec<u8> = self.rest.drain(..=end).collect();
-            let text = (self.change)(String::from_utf8_lossy(&line[..end]).trim_end_matches('\r'));
-            writeln!(self.to, "{text}")?;
+            let line = String::from_utf8_lossy(&line[..end]);
+            let line = line.trim_end_matches('\r');
+            let matches = |(pattern, words): &(Regex, usize)| {
+                line.splitn(words + 1, ' ').last().is_some_and(|text| pattern.is_match(text))
+            };
+            if self.filter.as_ref().is_none_or(matches) {
+                let text = (self.change)(line);
+                writeln!(self.to, "{text}")?;
+            }
         }
         Poll::Ready(Ok(bytes.len()))
     }

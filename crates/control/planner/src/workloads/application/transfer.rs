@@ -80,7 +80,8 @@ pub fn plan(
     Ok((transfer, changes))
 }
 
-fn transfers(state: &State) -> impl Iterator<Item = &Transfer> {
+/// Returns all transfers, oldest first.
+pub fn transfers(state: &State) -> impl Iterator<Item = &Transfer> {
     state.rbac().sorted().into_iter().filter_map(|it| Transfer::from_record(&it.record))
 }
 

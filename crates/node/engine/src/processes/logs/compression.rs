@@ -5,12 +5,14 @@
 
 use super::Log;
 use super::file::LogFile;
+use super::retention::Retention;
 use crate::context::Context;
 use crate::error::{Result, io};
 use crate::index::ContainerIndex;
 use crate::record::LogChoice;
 use gantry_linux::scheduling::set_nice;
 use gantry_runtime::monitor::rotation::{Form, RotationLock, name};
+use jiff::Timestamp;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
@@ -28,8 +30,8 @@ const TEMP_FILE: &str = "packing.gz";
 /// monitor is preempted.
 const MAX_ROTATION_POLLS: usize = 200;
 
-/// Compresses the logs of all containers, until the engine closes.
-pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>) {
+/// Compresses the logs of all containers and expires retained logs, until the engine closes.
+pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>, retention: Arc<Retention>) {
     while context.closing.run_until_cancelled(tokio::time::sleep(SCAN_INTERVAL)).await.is_some() {
         let logs = directory.all().into_iter().filter_map(|container| match container.record().log {
             LogChoice::JsonFile { max_file, compress: true, .. } => {
@@ -38,9 +40,10 @@ pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>) {
             _ => None,
         });
         let (logs, closing): (Vec<Log>, _) = (logs.collect(), context.closing.clone());
-        if logs.is_empty() {
+        if logs.is_empty() && retention.is_empty() {
             continue;
         }
+        let retention = Arc::clone(&retention);
         let (done, is_done) = tokio::sync::oneshot::channel::<()>();
         // Use a dedicated thread, since a Tokio thread would keep the nice value. If spawning fails, the next
         // scan retries.
@@ -52,6 +55,9 @@ pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>) {
                 if let Some(error) = log.compress().err().filter(|_| log.path.exists()) {
                     tracing::warn!(error = error.full_message(), "failed to compress log; will retry");
                 }
+            }
+            if let Err(error) = retention.maintain(Timestamp::now(), || !closing.is_cancelled()) {
+                tracing::warn!(error = error.full_message(), "failed to delete an expired log");
             }
         });
         let _ = is_done.await;

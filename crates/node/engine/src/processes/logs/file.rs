@@ -74,6 +74,13 @@ impl LogFile {
         subfield.strip_prefix(&SUBFIELD)?.try_into().ok()
     }
 
+    /// Returns whether all records are known to be older than `time`.
+    pub fn ends_before(&self, time: Timestamp) -> bool {
+        let modified = self.stamp().and_then(|stamp| Some(i64::from_le_bytes(*stamp[8..].first_chunk()?)));
+        // The modification time is rounded down, and comes from a clock that lags by a few milliseconds.
+        modified.is_some_and(|second| second.saturating_add(2) < time.as_second())
+    }
+
     /// Creates a gzip encoder whose header identifies this file.
     pub fn packer(&self, target: File) -> io::Result<GzEncoder<File>> {
         let stamp =

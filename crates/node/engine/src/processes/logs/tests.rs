@@ -241,3 +241,54 @@ async fn tail_counts_a_split_line_once_across_rotated_files() {
     write(0, &[part.as_str(); 70]);
     assert_eq!(read(&scratch, LogOptions { tail: Some(1), ..BOTH }).await.len(), 64);
 }
+
+/// Returns the result of a search, with a dash before each line of context.
+fn search(scratch: &Scratch, search: search::LogSearch) -> Vec<String> {
+    let reader = Reader::open(scratch.log(), None, None, false).unwrap();
+    let mut searcher = search::Searcher::new(reader, search);
+    let found = std::iter::from_fn(|| searcher.step().unwrap()).flatten();
+    found.map(|it| format!("{}{}", if it.is_context { "-" } else { "" }, text(it.line).trim_end())).collect()
+}
+
+fn matching(pattern: &str, is_fixed: bool, context: usize) -> search::LogSearch {
+    let pattern = Some(search::LogPattern::new(pattern, is_fixed, true).unwrap());
+    search::LogSearch { pattern, context, ..Default::default() }
+}
+
+#[test]
+fn a_search_finds_context_across_files_and_stays_in_its_period() {
+    let scratch = Scratch::new("search");
+    scratch.write(2, 0..3);
+    scratch.write(1, 3..6);
+    scratch.write(0, 6..9);
+    scratch.log().compress().unwrap();
+    // The first pattern skips records without parsing them, and the second one cannot.
+    for pattern in ["LINE 3|line 5", "^line [35]$"] {
+        let found = search(&scratch, matching(pattern, false, 1));
+        assert_eq!(found, ["-line 2", "line 3", "-line 4", "line 5", "-line 6"]);
+    }
+    assert_eq!(search(&scratch, matching("stdout", true, 1)), [""; 0]);
+    assert_eq!(search(&scratch, matching("line.", true, 0)), [""; 0]);
+    let [since, until] = [4, 7].map(|second| format!("2026-01-01T00:00:0{second}Z").parse().ok());
+    let found = search(&scratch, search::LogSearch { since, until, ..matching("line 5", true, 9) });
+    assert_eq!(found, ["-line 4", "line 5", "-line 6"]);
+}
+
+#[test]
+fn a_search_finds_escaped_text_and_text_where_a_long_line_is_split() {
+    let scratch = Scratch::new("split");
+    let start = format!("{}nee", "x".repeat(16 * 1024 - 3));
+    let record =
+        |text: &str| format!(r#"{{"log":"{text}","stream":"stdout","time":"2026-01-01T00:00:00Z"}}"#);
+    let records = [record(&start), record(r"dle\n"), record(r#"\u003cb\u003e \"a\"\n"#), String::new()];
+    std::fs::write(&scratch.0, records.join("\n")).unwrap();
+    assert_eq!(search(&scratch, matching("needle", true, 0)), [format!("{start}dle")]);
+    std::fs::write(&scratch.0, records[2..].join("\n")).unwrap();
+    assert_eq!(search(&scratch, matching(r#"<b> "a""#, true, 0)), [r#"<b> "a""#]);
+}
+
+#[test]
+fn an_expensive_pattern_is_refused() {
+    let error = search::LogPattern::new(r"\w{500}", false, false).unwrap_err();
+    assert!(error.to_string().contains("too expensive"), "{error}");
+}

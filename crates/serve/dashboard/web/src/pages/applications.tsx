@@ -87,7 +87,13 @@ export function ApplicationPage({ name }: { name: string }) {
   const routes = useRoutes(own);
   const isStarted = useStarted()(own);
   if (own.length + containers.length === 0) {
-    return <Page kind="Application" title={name}><Trouble text={trouble} /><p>{all ? "This application has no services or containers." : "Loading…"}</p></Page>;
+    return (
+      <Page kind="Application" title={name}>
+        <Trouble text={trouble} />
+        <p>{all ? <>This application has no services or containers. <a href={to(...page, "log")}>Search the logs that are kept</a></> : "Loading…"}</p>
+        {all && tab === "Log" && <Logs of={[]} services={{ application: name }} />}
+      </Page>
+    );
   }
   // Only services have routes, releases and a history.
   const tabs = own.length > 0 ? TABS : TABS.filter((name) => !["Domains", "Releases", "Timeline"].includes(name));
@@ -112,7 +118,7 @@ export function ApplicationPage({ name }: { name: string }) {
       )}
       {tab === "Domains" && <Domains routes={routes} />}
       {tab === "Releases" && <Releases name={name} />}
-      {tab === "Log" && <Logs of={[
+      {tab === "Log" && <Logs services={own.length > 0 ? { application: name } : undefined} of={[
         ...own.map((service) => ({ way: "here", path: `/services/${service.ID}/logs`, name: short(service), isService: true })),
         ...containers.map((member) => ({ way: member.place.way, path: `/containers/${member.container.Id}/logs`, name: called(member) })),
       ]} />}

@@ -189,7 +189,7 @@ export function ServicePage({ id }: { id: string }) {
       {tab === "Alerts" && <AlertRules service={service} />}
       {tab === "Members" && <Members service={service} />}
       {tab === "Plans" && <Plans service={service} />}
-      {tab === "Log" && <Logs of={[{ way: "here", path: `/services/${id}/logs`, isService: true }]} />}
+      {tab === "Log" && <Logs of={[{ way: "here", path: `/services/${id}/logs`, isService: true }]} services={{ service: id }} />}
       {tab === "Usage" && <Curves of={[ofService(id, "all containers")]} each={running.map((task) => ofContainer(wayTo(task.NodeID), task.ContainerID ?? "", taskName(task)))} />}
       {tab === "Events" && <Happened is={(event) => isAbout(id, event)} />}
       {tab === "Specification" && <Specification id={id} application={service.Application} />}

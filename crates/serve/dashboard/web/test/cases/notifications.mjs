@@ -23,7 +23,7 @@ export async function timeline(page) {
   await rows(page, "timeline", /deployment.*succeeded.*release 2 of shop/).waitFor({ timeout: LONG });
   await inspect(page, "Timeline");
   await rows(page, "timeline", "release 2 of shop").getByRole("link", { name: "Logs" }).click();
-  await see(page, /Found [1-9]\d* of/);
+  await see(page, /Found [1-9]\d* line/);
   await open(page, "Applications");
   await follow(page, "shop");
   await tab(page, "Usage");
@@ -31,7 +31,7 @@ export async function timeline(page) {
   await page.getByRole("list", { name: "Marked events" }).getByText("release 2 succeeded").waitFor({ timeout: LONG });
   await inspect(page, "marked charts");
   // The first tenth of the chart is from before the cluster existed.
-  for (const [from, to, found] of [[0.01, 0.1, /Found 0 of 0 lines/], [0.5, 0.99, /Found [1-9]\d* of/]]) {
+  for (const [from, to, found] of [[0.01, 0.1, /Found 0 lines/], [0.5, 0.99, /Found [1-9]\d* line/]]) {
     await page.setViewportSize({ width: 1280, height: 800 });
     await tab(page, "Usage");
     const plot = page.locator(".u-over").first();
@@ -43,4 +43,32 @@ export async function timeline(page) {
     await page.mouse.up();
     await see(page, found);
   }
+}
+
+/** `site` has answered 500 in its first release. Then its node has crashed, and five releases have followed. */
+export async function night(page) {
+  await open(page, "Applications");
+  await follow(page, "site");
+  await tab(page, "Timeline");
+  for (const event of [/node.*stopped responding/, /deployment.*succeeded.*release 6 of site/]) await rows(page, "timeline", event).first().waitFor({ timeout: LONG });
+  await rows(page, "timeline", "HttpErrors").getByRole("link", { name: "Logs" }).first().click();
+  await page.getByRole("log").getByText("ERROR the database is gone").first().waitFor({ timeout: LONG });
+  await page.getByLabel("Regular expression").check();
+  await page.getByLabel("Lines of context").selectOption("3");
+  await page.getByLabel("Release").fill("1");
+  await page.getByLabel("Search logs").fill("data.*gone$");
+  await page.locator(".log > .context").getByText("connecting").first().waitFor({ timeout: LONG });
+  await inspect(page, "search");
+  await tab(page, "Domains");
+  await page.getByRole("list", { name: "Marked events" }).getByText("HttpErrors").first().waitFor({ timeout: LONG });
+  // The legend shows the values under the pointer.
+  const chart = page.getByRole("img", { name: /^Errors/ }).first();
+  await chart.hover();
+  const { x, y, width } = await chart.locator(".u-over").boundingBox();
+  const seen = new Set();
+  for (let offset = Math.floor(width * 0.8); offset < width; offset++) {
+    await page.mouse.move(x + offset, y + 20);
+    seen.add(await chart.locator("..").innerText());
+  }
+  check([...seen].some((text) => /5xx\D{0,4}(?:[1-9]|0\.\d*[1-9])/.test(text)), `the chart lacks the errors: ${[...seen].join(" | ")}`);
 }

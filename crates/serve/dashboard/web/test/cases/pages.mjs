@@ -16,18 +16,18 @@ async function logs(page) {
   await grows();
   check((await lines.filter({ hasText: "needle" }).count()) === 0, "the oldest lines were loaded without a search");
   await page.getByLabel("Search logs").fill("NEEDLE");
-  await see(page, /Found 2 of 6\d{3} lines/);
+  await see(page, "Found 2 lines");
   const found = (await lines.allTextContents()).map((line) => line.split("ERROR ").pop()).sort();
   check(found.join() === "needle of 1,needle of 2", `unexpected search results: ${found}`);
   await page.getByLabel("Log level").selectOption("Errors");
   await page.getByLabel("Search logs").fill("");
   // Each error includes one stack trace line.
-  await see(page, /Found 4 of 6\d{3} lines/);
+  await see(page, "Found 4 lines");
   check((await lines.count()) === 4, "non-error lines are shown");
   await page.getByLabel("Search logs").fill("tick");
-  await see(page, "Found 0 of");
+  await see(page, "Found 0 lines");
   await page.getByLabel("Log level").selectOption("All levels");
-  await see(page, /Found [1-9]\d* of/);
+  await see(page, /Found [1-9]\d* line/);
   await grows();
   const all = await lines.allTextContents();
   check(new Set(all).size === all.length && all.every((line) => line.includes("tick")), `unexpected lines while following a search: ${all}`);
