@@ -359,7 +359,18 @@ fn removal(site: &Fixture) {
     root.ok("quota create shop --services 5");
     has(&root.fails("team rm shop").err, &["it still has the quota shop"]);
     root.ok("quota rm shop");
-    root.ok("team rm shop");
+    let place = format!("--constraint node.hostname=={}", site.hostname(1));
+    root.ok(&format!(
+        "{SERVICE} --name slow -l gantry.team=shop {place} --stop-signal CONT --stop-grace-period 1h {IMAGE}"
+    ));
+    running(site, 1, "slow", 1);
+    root.ok("service rm slow");
+    has(&root.fails("team rm shop").err, &["it still has the stopping task of slow"]);
+    root.ok(&format!("kill {}", root.ok("ps -q --filter name=slow.1")));
+    wait::until("the team is removed", WAIT_TIMEOUT, || {
+        let removed = root.try_run(["team", "rm", "shop"]);
+        wait::that(removed.code == 0, removed.err)
+    });
     assert_eq!(root.ok("team ls -q"), "default");
     root.fails("team rm default");
     // A new team with the same name inherits nothing.

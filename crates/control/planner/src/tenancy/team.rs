@@ -20,6 +20,7 @@ pub use view::{quota_status, quota_statuses};
 
 use crate::error::ValidationError;
 use crate::state::State;
+use gantry_model::task::TaskState;
 use gantry_model::team::{DEFAULT_TEAM, team_of};
 use gantry_rbac::Operation;
 use gantry_rbac::record::{RecordType, Team};
@@ -38,8 +39,8 @@ pub(crate) fn exists(state: &State, team: &str) -> bool {
     team == DEFAULT_TEAM || record(state, team).is_some()
 }
 
-/// Returns when a team was created, which tells it from an earlier team with the same name. Returns `None` for
-/// the default team, and if there is no such team.
+/// Returns when a team was created, which tells it from an earlier team with the same name. Returns `None`
+/// for the default team, and if there is no such team.
 pub(crate) fn created_at(state: &State, name: &str) -> Option<jiff::Timestamp> {
     state.rbac().get(&Team::key(name)).filter(|_| name != DEFAULT_TEAM).map(|entry| entry.created_at)
 }
@@ -56,7 +57,11 @@ fn record<'s>(state: &'s State, team: &str) -> Option<&'s Team> {
 pub fn check_removal(state: &State, team: &str) -> Result<(), ValidationError> {
     const MAX_NAMED: usize = 20;
     let services = state.services().iter().map(|it| ("service", &it.spec.name, &it.spec.labels));
+    // The container of a removed service runs on during its grace period.
+    let stopping = state.tasks().iter().filter(|it| state.service(&it.service_id).is_none());
+    let stopping = stopping.filter(|it| it.status.state == TaskState::Running);
     let all = services
+        .chain(stopping.map(|it| ("stopping task of", &it.service_name, &it.service_labels)))
         .chain(state.networks().iter().map(|it| ("network", &it.network.spec.name, &it.network.spec.labels)))
         .chain(state.secrets().iter().map(|it| ("secret", &it.spec.name, &it.spec.labels)))
         .chain(state.configs().iter().map(|it| ("config", &it.spec.name, &it.spec.labels)))
