@@ -21,11 +21,11 @@ pub fn bundle() -> Outcome {
         command
     };
     if npm(&["--version"]).output().is_err() {
-        eprintln!("xtask: npm is not installed; building without the dashboard");
+        eprintln!("xtask: Node.js and npm are not installed; building without the dashboard");
         return Ok(());
     }
     if !web.join("node_modules").exists() || newest_of(&[web.join("package-lock.json")]) > made {
-        run(&mut npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
+        run(&mut npm(&["ci", "--engine-strict", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
     }
     run(&mut npm(&["run", "build"]))
 }

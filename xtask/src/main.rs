@@ -205,7 +205,6 @@ fn shell_quote(word: &str) -> String {
 
 fn demo(args: &[String]) -> Outcome {
     need_root()?;
-    packages::install(packages::FOR_BUILDS)?;
     // Compilation dominates the demo's run time, so share the dev build with the tests.
     let built = build::all(build::Profile::Dev)?;
     let mut command = Command::new(built.directory.join("gantry-demo"));

@@ -45,7 +45,6 @@ pub fn run_all(mut args: &[String]) -> Outcome {
 
 /// Builds and packages the executables, and returns the directory containing the [`PRODUCTS`].
 pub fn build(arch: Arch, profile: Profile) -> Result<PathBuf, String> {
-    packages::install(packages::FOR_BUILDS)?;
     let built = if arch == HOST { build::all(profile) } else { build::cross(profile, arch) };
     make(&built?, arch, profile)
 }
@@ -53,7 +52,7 @@ pub fn build(arch: Arch, profile: Profile) -> Result<PathBuf, String> {
 /// Packages prebuilt executables and returns the directory containing the [`PRODUCTS`].
 pub fn make(built: &Artifacts, arch: Arch, profile: Profile) -> Result<PathBuf, String> {
     if profile == Profile::Release && !root().join("crates/serve/dashboard/dist/index.html.gz").exists() {
-        return Err("release packages must include the dashboard; install npm to build it".to_owned());
+        return Err("release packages must include the dashboard; install Node.js 26 to build it".to_owned());
     }
     packages::install(packages::FOR_PACKAGES)?;
     let epoch = epoch()?;

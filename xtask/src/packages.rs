@@ -14,10 +14,6 @@ pub struct Package<'a> {
     pub shown_by: &'a [&'a str],
 }
 
-/// Packages needed to build the dashboard.
-pub const FOR_BUILDS: &[Package] =
-    &[Package { name: "npm", shown_by: &["/usr/bin/npm", "/usr/local/bin/npm"] }];
-
 /// Packages that `cargo xtask test --full` needs in addition to [`FOR_TESTS`]. VM tests install [`FOR_VM`]
 /// themselves.
 pub const FOR_FULL_TESTS: &[Package] = &[

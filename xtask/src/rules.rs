@@ -108,7 +108,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "gantry-http-server",
-        &["model", "api", "rbac", "linux", "task", "images", "network", "engine", "cluster", "telemetry"],
+        &[
+            "model",
+            "api",
+            "rbac",
+            "linux",
+            "task",
+            "http-client",
+            "images",
+            "network",
+            "engine",
+            "cluster",
+            "telemetry",
+        ],
     ),
     (
         "gantry-auth",

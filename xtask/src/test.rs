@@ -19,8 +19,7 @@ pub fn run_all(args: &[String]) -> Outcome {
     let mut built = None;
     if options.tier != Tier::Unit {
         need_root()?;
-        let mut needed =
-            vec![packages::FOR_BUILDS, packages::FOR_TESTS, packages::FOR_PACKAGES, packages::ETCD];
+        let mut needed = vec![packages::FOR_TESTS, packages::FOR_PACKAGES, packages::ETCD];
         if options.tier == Tier::Full {
             needed.push(packages::FOR_FULL_TESTS);
         }

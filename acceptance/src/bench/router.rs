@@ -51,8 +51,10 @@ pub fn run(rounds: usize) -> Result<(), String> {
     let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
     let dir = dir.path();
     let mut running = ChildGuard(vec![nginx(dir)?, haproxy(dir)?]);
-    let own = rcgen::generate_simple_self_signed([HOST.to_owned()]).map_err(|e| e.to_string())?;
-    let pem = own.cert.pem() + &own.signing_key.serialize_pem();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|e| e.to_string())?;
+    let certificate = rcgen::CertificateParams::new([HOST.to_owned()]).and_then(|it| it.self_signed(&key));
+    let certificate = certificate.map_err(|e| e.to_string())?;
+    let pem = certificate.pem() + &key.serialize_pem();
     write(&dir.join("site.pem"), &pem)?;
     let front = router(dir, pem)?;
     let pid = front.0.pid().ok_or("the reverse proxy is not running")?;
@@ -75,7 +77,7 @@ pub fn run(rounds: usize) -> Result<(), String> {
         listens(SocketAddr::from(([127, 0, 0, 1], port)))?;
     }
     http1(&sides, rounds)?;
-    http2::run(&proxies, own.cert.der(), rounds)
+    http2::run(&proxies, certificate.der(), rounds)
 }
 
 /// Gantry's reverse proxy, which is stopped on drop.

@@ -66,6 +66,6 @@ fn builds(fixture: &Fixture) {
 }
 
 fn dev_containers(fixture: &Fixture) {
-    let package = fixtures::npm("devcontainers", &["@devcontainers/cli@0.91.0"]);
+    let package = fixtures::npm("devcontainers", &["@devcontainers/cli@0.93.0"]);
     run(fixture, "devcontainers.py", package.join("node_modules/.bin/devcontainer"));
 }

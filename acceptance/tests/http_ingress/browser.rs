@@ -36,7 +36,7 @@ fn django_login(nodes: &Nodes) {
         wait::until("Django serves its login page", WAIT_TIMEOUT, || ask(nodes, 2, host, "admin/login/"));
     }
     let mut browser = Command::new("node");
-    browser.env("NODE_PATH", fixtures::npm("playwright", &["playwright-core@1.59.1"]).join("node_modules"));
+    browser.env("NODE_PATH", fixtures::npm("playwright", &["playwright-core@1.66.1"]).join("node_modules"));
     browser.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/http_ingress/django_login.mjs"));
     wait::stdout(browser.arg(nodes.address(2).to_string()).args(hosts));
 }

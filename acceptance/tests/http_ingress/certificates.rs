@@ -127,6 +127,8 @@ fn by_themselves(nodes: &Nodes) {
             wait::that(issuer.contains("Pebble"), format!("{issuer}\n{}", log(nodes)))
         });
     }
+    let session = handshake(nodes, 1, 443, "www.shop.example").expect("a handshake");
+    assert!(session.contains("Server public key is 256 bit"), "{session}");
     let sent = crate::http_ingress::ask(nodes, 3, "www.shop.example", "x");
     assert!(sent.as_ref().is_err_and(|reason| reason.contains("308")), "{sent:?}");
     let docker = nodes.docker(1);

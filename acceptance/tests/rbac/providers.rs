@@ -24,8 +24,7 @@ pub const CASES: &[Case<Fixture>] = &[
     ),
 ];
 
-/// The last release that runs on Node.js 18 and 20.
-const PACKAGE: &str = "oidc-provider@8.8.1";
+const PACKAGE: &str = "oidc-provider@9.17.0";
 const ISSUER: &str = "https://127.0.0.1:4444";
 const SECRET: &str = "s3cret+of:the/client";
 

@@ -62,7 +62,7 @@ impl Fixture {
             let is_authority = usage == KeyUsagePurpose::KeyCertSign;
             params.is_ca =
                 if is_authority { IsCa::Ca(BasicConstraints::Unconstrained) } else { IsCa::ExplicitNoCa };
-            (params, KeyPair::generate().expect("a key"))
+            (params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
         };
         let [(root, root_key), (between, key)] =
             ["root", "between"].map(|name| named(name, KeyUsagePurpose::KeyCertSign));

@@ -16,6 +16,7 @@
 //!
 //! ```
 //! use gantry_database::Database;
+//! use redb::ReadableTable;
 //!
 //! const PORTS: redb::TableDefinition<&str, u16> = redb::TableDefinition::new("ports");
 //!
@@ -224,7 +225,7 @@ pub fn explain_panic<T>(path: &Path, remedy: &str, open: impl FnOnce() -> T) -> 
 mod tests {
     use super::*;
     use redb::backends::FileBackend;
-    use redb::{ReadableTableMetadata, StorageBackend, TableDefinition};
+    use redb::{BackendError, ReadableTableMetadata, StorageBackend, TableDefinition};
     use std::os::unix::fs::MetadataExt;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
@@ -242,20 +243,20 @@ mod tests {
     }
 
     impl StorageBackend for Disk {
-        fn len(&self) -> std::io::Result<u64> {
+        fn len(&self) -> Result<u64, BackendError> {
             self.0.len()
         }
-        fn read(&self, offset: u64, out: &mut [u8]) -> std::io::Result<()> {
+        fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
             self.0.read(offset, out)
         }
-        fn set_len(&self, len: u64) -> std::io::Result<()> {
+        fn set_len(&self, len: u64) -> Result<(), BackendError> {
             self.check_space()?;
             self.0.set_len(len)
         }
-        fn sync_data(&self) -> std::io::Result<()> {
+        fn sync_data(&self) -> Result<(), BackendError> {
             self.0.sync_data()
         }
-        fn write(&self, offset: u64, data: &[u8]) -> std::io::Result<()> {
+        fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
             self.check_space()?;
             self.0.write(offset, data)
         }
@@ -265,7 +266,7 @@ mod tests {
         let (file, full) = (path.to_owned(), Arc::clone(full));
         let open = move || {
             let file = File::options().read(true).write(true).create(true).truncate(false).open(&file);
-            let backend = FileBackend::new(file.map_err(redb::Error::Io)?)?;
+            let backend = FileBackend::new(file.map_err(redb::Error::Io)?);
             Ok(redb::Database::builder().create_with_backend(Disk(backend, Arc::clone(&full)))?)
         };
         Database::with(path, Box::new(open)).unwrap()

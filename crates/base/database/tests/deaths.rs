@@ -1,7 +1,7 @@
 //! Tests that acknowledged writes survive when the process is killed.
 
 use gantry_database::Database;
-use redb::TableDefinition;
+use redb::{ReadableTable, TableDefinition};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -24,7 +24,7 @@ fn count() {
     let Some(path) = std::env::var_os(FILE) else { return };
     let database = Database::open(Path::new(&path), 1 << 20).unwrap();
     let mut out = std::io::stderr();
-    for number in last(&database) + 1.. {
+    for number in last(&database) + 1..u64::MAX {
         let written = database.write(|transaction| {
             let mut table = transaction.open_table(NUMBERS)?;
             table.insert("last", number)?;

@@ -258,7 +258,12 @@ fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'s
     if found.is_empty() { Err(TrustError::Empty(path.to_owned())) } else { Ok(found) }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+/// Returns the cryptography provider for all TLS clients and servers.
+///
+/// ring has no post-quantum key exchange, for which rustls deprecates it. The alternative, aws-lc-rs, is a
+/// large C library that would add minutes to every clean build.
+#[expect(deprecated)]
+pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     Arc::clone(PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())))
 }

@@ -54,6 +54,9 @@ pub enum AcmeError {
         #[source]
         source: instant_acme::Error,
     },
+    /// The key or the certificate signing request could not be created.
+    #[error("failed to create a certificate signing request")]
+    SigningRequest(#[source] rcgen::Error),
     /// The server offered no challenge type that this node can answer.
     #[error("the ACME server offers no supported challenge type")]
     NoProof,
@@ -289,6 +292,15 @@ struct CertificateOrder<'d> {
     records: Vec<ChallengeRecord>,
 }
 
+/// Returns a new private key in PEM format, and a request for its certificate. The key is on P-256, because
+/// the ACME client's default, P-384, makes each TLS handshake of the reverse proxy much slower.
+fn signing_request(host: &str) -> Result<(String, rcgen::CertificateSigningRequest), rcgen::Error> {
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let mut params = rcgen::CertificateParams::new([host.to_owned()])?;
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    Ok((key.serialize_pem(), params.serialize_request(&key)?))
+}
+
 impl CertificateOrder<'_> {
     fn cluster(&self) -> &Cluster {
         &self.acme.cluster
@@ -306,7 +318,8 @@ impl CertificateOrder<'_> {
         let proved = self.authorize(&mut order).await;
         self.remove_challenges().await;
         proved?;
-        let key = order.finalize().await.map_err(server("failed to finalize the order"))?;
+        let (key, request) = signing_request(self.host).map_err(AcmeError::SigningRequest)?;
+        order.finalize_csr(request.der()).await.map_err(server("failed to finalize the order"))?;
         let policy = RetryPolicy::new().timeout(VALIDATION_TIMEOUT);
         let chain =
             order.poll_certificate(&policy).await.map_err(server("failed to fetch the certificate"))?;

@@ -140,15 +140,14 @@ impl Access {
         let refused = match &self.method {
             AuthMethod::Open => None,
             AuthMethod::Users(users) => {
-                let given =
-                    Some(value).filter(|_| scheme.eq_ignore_ascii_case("basic")).and_then(name_and_password);
+                let given = scheme.eq_ignore_ascii_case("basic").then_some(value).and_then(name_and_password);
                 match given {
                     Some((user, password)) if users.verify(&user, &password).await => None,
                     _ => Some("invalid_credentials"),
                 }
             }
             AuthMethod::Tokens(tokens) => {
-                let given = Some(value.trim()).filter(|_| scheme.eq_ignore_ascii_case("bearer"));
+                let given = scheme.eq_ignore_ascii_case("bearer").then_some(value.trim());
                 tokens.verify(given.unwrap_or_default(), wanted).err().map(TokenRefusal::code)
             }
         };

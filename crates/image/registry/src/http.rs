@@ -312,7 +312,7 @@ async fn get_blob(
             [(LOCATION, value(&address)), (DIGEST, value(&digest.to_string())), (CACHE_CONTROL, unstored)];
         return Ok((StatusCode::TEMPORARY_REDIRECT, headers).into_response());
     }
-    let source = Some(source).filter(|_| !head);
+    let source = (!head).then_some(source);
     let mut response = match asked {
         RequestedRange::Parts(parts) => range::partial(source, &parts, size),
         _ => range::whole(source, size),

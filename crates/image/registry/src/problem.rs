@@ -199,7 +199,7 @@ impl IntoResponse for Problem {
             Problem::Stranger(_) => Some(BASIC_CHALLENGE),
             _ => None,
         };
-        if let Some(Ok(value)) = challenge.map(HeaderValue::from_str) {
+        if let Some(Ok(value)) = challenge.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
             response.headers_mut().insert(WWW_AUTHENTICATE, value);
         }
         response

@@ -79,7 +79,7 @@ impl Tls {
     /// Fails if a file is unreadable or malformed, or the key is unsupported or does not match the
     /// certificate.
     pub fn open(certificate: &Path, key: &Path) -> Result<Tls, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = gantry_http_client::tls::provider();
         let files = Files { certificate: certificate.to_owned(), key: key.to_owned() };
         let loaded = LoadedCertificate { stamps: files.stamps()?, key: files.load()? };
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -129,7 +129,7 @@ impl Files {
         let key = key.map_err(|source| TlsError::Pem { what, path: self.key.clone(), source })?;
         let pair =
             |source| TlsError::Pair { certificate: self.certificate.clone(), key: self.key.clone(), source };
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = gantry_http_client::tls::provider();
         let certified = CertifiedKey::from_der(chain, key, &provider).map_err(pair)?;
         Ok(Arc::new(certified))
     }

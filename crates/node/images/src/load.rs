@@ -295,7 +295,7 @@ impl Store {
         let config = StoredBlob { digest: config, size: self.content.size(&config)? };
         let document = self.config_document(&config.digest)?;
         let image = CompleteImage { entry, config, platform: document.platform() };
-        Ok(Some(image).filter(|_| document.os != "unknown"))
+        Ok((document.os != "unknown").then_some(image))
     }
 
     fn load_complete(&self, image: &CompleteImage<'_>) -> Result<LoadedImage> {

@@ -171,7 +171,8 @@ mod tests {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let [own, other] =
             [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
-        let server = rustls::ServerConfig::builder().with_no_client_auth();
+        let server = rustls::ServerConfig::builder_with_provider(gantry_http_client::tls::provider());
+        let server = server.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let server = server.with_single_cert(vec![own.cert.der().clone()], own.signing_key.into()).unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("https://{}", listener.local_addr().unwrap());

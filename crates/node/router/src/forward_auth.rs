@@ -209,7 +209,7 @@ impl ForwardAuth {
         if let Some(RoutedHost(host)) = head.extensions.get() {
             headers.insert(forwarded::HOST, host.clone());
         }
-        let value = HeaderValue::from_str;
+        let value = |text: &str| HeaderValue::from_bytes(text.as_bytes());
         headers.insert(FORWARDED_METHOD, value(head.method.as_str())?);
         headers.insert(FORWARDED_URI, value(head.uri.path_and_query().map_or("/", |path| path.as_str()))?);
         headers.insert(HOST, value(self.address.authority().map_or("", |authority| authority.as_str()))?);

@@ -42,7 +42,7 @@ impl LocalResponse {
     /// Sets a header. Invalid values are ignored.
     #[must_use]
     pub fn with(mut self, name: HeaderName, value: &str) -> Self {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             self.0.headers_mut().insert(name, value);
         }
         self

@@ -182,8 +182,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("access.log");
         let log = Log::default();
-        let request =
-            http::Request::get("/x?q=1").header("host", "a.example").header("user-agent", "evil\" 200\u{e9}");
+        let request = http::Request::get("/x?q=1")
+            .header("host", "a.example")
+            .header("user-agent", "evil\" 200\u{e9}".as_bytes());
         let (head, ()) = request.body(()).expect("a request").into_parts();
         let client =
             Client { address: SocketAddr::from(([192, 0, 2, 7], 5000)), entry_point: EntryPoint::Plain };

@@ -179,7 +179,7 @@ impl Middleware {
                 };
                 if let Some(name) = &users.header {
                     head.headers.remove(name);
-                    let user = HeaderValue::from_str(&user).ok();
+                    let user = HeaderValue::from_bytes(user.as_bytes()).ok();
                     user.map(|user| head.headers.insert(name, user));
                 }
                 if users.is_hidden {
@@ -257,7 +257,7 @@ impl Middleware {
 
 /// Sets `X-Forwarded-Prefix`, which applications need to generate correct links.
 fn record_prefix(headers: &mut HeaderMap, prefix: &str) {
-    if let Ok(value) = HeaderValue::from_str(prefix) {
+    if let Ok(value) = HeaderValue::from_bytes(prefix.as_bytes()) {
         headers.insert(HeaderName::from_static("x-forwarded-prefix"), value);
     }
 }

@@ -281,7 +281,7 @@ impl ProxyRequest {
         if let Some((name, seat)) = share.target.sticky.as_deref().zip(new_seat) {
             let secure = if self.client.entry_point == EntryPoint::Secure { "; Secure" } else { "" };
             let cookie = format!("{name}={seat}; Path=/; HttpOnly; SameSite=Lax{secure}");
-            if let Ok(cookie) = HeaderValue::from_str(&cookie) {
+            if let Ok(cookie) = HeaderValue::from_bytes(cookie.as_bytes()) {
                 response.headers_mut().append(SET_COOKIE, cookie);
             }
         }

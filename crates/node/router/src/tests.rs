@@ -70,7 +70,8 @@ impl Router {
             hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
         tokio::spawn(connection);
         let request = http::Request::get("http://web.example/x?q=1");
-        let request = cookies.iter().fold(request, |request, cookie| request.header("cookie", *cookie));
+        let request =
+            cookies.iter().fold(request, |request, cookie| request.header("cookie", cookie.as_bytes()));
         let response = sender.send_request(request.body(String::new()).expect("a request"));
         let response = tokio::time::timeout(Duration::from_secs(20), response).await.expect("no timeout");
         let (head, body) = response.expect("a response").into_parts();
@@ -547,7 +548,7 @@ fn tls_ends_here_or_at_the_container() {
     );
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.der().clone()).expect("a root");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = gantry_http_client::tls::provider();
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = Arc::new(config.expect("versions").with_root_certificates(roots).with_no_client_auth());
     let ask = || {
@@ -569,7 +570,7 @@ fn tls_ends_here_or_at_the_container() {
     // A TCP route enables SNI inspection, which must not break HTTPS.
     router.follow(vec![raw]);
     assert!(ask().contains("I am web"));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = gantry_http_client::tls::provider();
     let blind = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let blind =
         blind.expect("versions").with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();

@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
-use rustls::crypto::ring::{default_provider, sign};
+use rustls::crypto::ring::sign;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -133,7 +133,7 @@ impl ResolvesServerCert for Certificates {
 
 /// Builds the TLS configuration for the HTTPS entry point.
 pub fn config(certificates: Arc<Certificates>) -> Result<ServerConfig, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = ServerConfig::builder_with_provider(gantry_http_client::tls::provider());
     let builder = builder.with_safe_default_protocol_versions()?;
     let mut config = builder.with_no_client_auth().with_cert_resolver(certificates);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), ACME_ALPN.to_vec()];
@@ -178,7 +178,7 @@ fn read(pem: &str) -> Result<(Vec<String>, i64, Arc<CertifiedKey>), CertificateE
 }
 
 fn self_signed(host: &str, extensions: Vec<CustomExtension>) -> Result<Arc<CertifiedKey>, rcgen::Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut params = CertificateParams::new(vec![host.to_owned()])?;
     params.custom_extensions = extensions;
     let certificate = params.self_signed(&key)?;
@@ -236,14 +236,14 @@ mod tests {
         }
 
         fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-            default_provider().signature_verification_algorithms.supported_schemes()
+            gantry_http_client::tls::provider().signature_verification_algorithms.supported_schemes()
         }
     }
 
     /// Returns the certificate served for `host` and the given ALPN protocol.
     fn shown(certificates: &Arc<Certificates>, host: &str, protocol: &[u8]) -> Vec<u8> {
         let seen = Arc::new(RecordingVerifier::default());
-        let client = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let client = rustls::ClientConfig::builder_with_provider(gantry_http_client::tls::provider());
         let client = client.with_safe_default_protocol_versions().expect("versions").dangerous();
         let mut client =
             client.with_custom_certificate_verifier(Arc::clone(&seen) as Arc<_>).with_no_client_auth();

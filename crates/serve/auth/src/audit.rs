@@ -94,10 +94,10 @@ impl Log {
         use std::os::unix::fs::FileExt;
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let mut file = File::options().create(true).read(true).append(true).mode(0o600).open(self.path(0))?;
-        let (size, mut last) = (file.metadata()?.len(), [b'\n']);
+        let (size, mut last) = (file.metadata()?.len(), *b"\n");
         file.read_at(&mut last, size.saturating_sub(1))?;
         // Terminate a partial line left by a full disk.
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
         }
         Ok((file, size))

@@ -241,7 +241,7 @@ fn acceptor(files: &TlsFiles) -> Result<Acceptors, ListenError> {
     }
     let chain = certs("the certificate", &files.cert)?;
     let key = PrivateKeyDer::from_pem_file(&files.key).map_err(pem("the key", &files.key))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = gantry_http_client::tls::provider();
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
     let with = |clients: rustls::server::ClientCertVerifierBuilder| {
         let verifier =

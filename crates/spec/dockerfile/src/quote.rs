@@ -1,5 +1,7 @@
 //! Go-compatible quoting, so that image history entries match BuildKit's.
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
+
 /// Quotes a string like Go's `%q`.
 pub fn text(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
@@ -47,16 +49,13 @@ fn push(quoted: &mut String, c: char, quote: char) {
     }
 }
 
-/// Returns whether Go would print `c` without escaping it.
-///
-/// Rust's `escape_debug` uses the same Unicode tables as Go, so this function checks whether `escape_debug`
-/// escapes `c`. However, `escape_debug` also escapes a combining mark at the start of a string. The check
-/// therefore puts a letter before `c`.
+/// Returns whether Go would print `c` without escaping it, as `unicode.IsPrint` decides.
 fn is_printable(c: char) -> bool {
     c == ' '
-        || !c.is_whitespace()
-            && !c.is_control()
-            && !format!("x{c}").escape_debug().to_string().contains("\\u{")
+        || !matches!(
+            c.general_category_group(),
+            GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other
+        )
 }
 
 #[cfg(test)]

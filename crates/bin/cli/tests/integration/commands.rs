@@ -208,7 +208,7 @@ fn a_broken_daemon_is_an_error_and_never_a_panic() {
 #[test]
 fn names_of_operands_cannot_change_the_request() {
     let daemon = ScriptedDaemon::start(&[]);
-    daemon.run(&["start", "../images/prune?x="]);
+    assert_eq!(daemon.run(&["start", "../images/prune?x="]), ExitCode::from(1));
     let asked = daemon.asked();
     assert!(
         asked.iter().any(|line| line.contains("/containers/..%2Fimages%2Fprune%3Fx%3D/start")),

@@ -33,7 +33,7 @@ fn write_certificates(dir: &Path) {
 /// Starts a server that requires a client certificate and always responds with an empty list. Returns its
 /// port.
 fn serve(dir: &Path) -> u16 {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = gantry_http_client::tls::provider();
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(dir.join("ca.pem")).expect("CA")).expect("root");
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone())

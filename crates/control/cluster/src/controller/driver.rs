@@ -155,7 +155,7 @@ async fn changed(
     watched: &[Watched],
     rest: Duration,
 ) {
-    let mut seen = Some(seen).filter(|_| !watched.is_empty());
+    let mut seen = (!watched.is_empty()).then_some(seen);
     if !rest.is_zero() {
         sleep(rest).await;
     }

@@ -41,6 +41,11 @@ pub fn certificate_lifetime(record: &ClusterRecord) -> Duration {
     }
 }
 
+/// Generates a P-256 key, as Docker does. rcgen's default is P-384, which makes handshakes much slower.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 fn failed(operation: &'static str) -> impl Fn(rcgen::Error) -> IdentityError {
     move |cause| IdentityError::Certificate { operation, cause }
 }
@@ -71,7 +76,7 @@ impl Authority {
     }
 
     fn create(name: &str, previous: Option<&Self>, now: SystemTime) -> Result<Self, IdentityError> {
-        let key = KeyPair::generate().map_err(failed("failed to generate the CA key"))?;
+        let key = generate_key().map_err(failed("failed to generate the CA key"))?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -200,7 +205,7 @@ pub fn chain_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError
 ///
 /// Fails if the key cannot be generated or the CSR cannot be encoded.
 pub fn request() -> Result<(String, String), IdentityError> {
-    let key = KeyPair::generate().map_err(failed("failed to generate the node key"))?;
+    let key = generate_key().map_err(failed("failed to generate the node key"))?;
     let csr = CertificateParams::default()
         .serialize_request(&key)
         .map_err(failed("failed to create the certificate request"))?;

@@ -4,6 +4,7 @@
 use super::files::NodeIdentity;
 use super::{IdentityError, Subject, ca};
 use gantry_http_client::tls::InsecureVerifier;
+use gantry_http_client::tls::provider;
 use gantry_model::node::TlsInfo;
 use parking_lot::RwLock;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -75,10 +76,6 @@ impl Credentials {
 
 fn failed(operation: &'static str) -> impl Fn(rustls::Error) -> IdentityError {
     move |cause| IdentityError::Tls { operation, cause }
-}
-
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 fn roots(certificates: Vec<CertificateDer<'static>>) -> Result<RootCertStore, IdentityError> {

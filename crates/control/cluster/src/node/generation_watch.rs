@@ -33,7 +33,7 @@ pub async fn search(node: &Node, found: watch::Sender<Description>) {
         let is_due = successor.is_none() && asked.is_none_or(|at: Instant| at.elapsed() > PEER_POLL_INTERVAL);
         if is_due && (manager.store.leads() || is_detached(node, &manager)) {
             let others = suspects(node, &manager);
-            asked = Some(Instant::now()).filter(|_| !others.is_empty() || manager.store.leads());
+            asked = (!others.is_empty() || manager.store.leads()).then(Instant::now);
             let own = manager.store.description().generation;
             let newer = manager.store_statuses(others).filter_map(|(other, standing)| {
                 std::future::ready(

@@ -132,7 +132,7 @@ impl Log {
         let open = || create(path).and_then(|mut database| database.check_integrity().map(|_| database));
         let mut database = gantry_database::explain_panic(path, PANIC_REMEDY, open).map_err(unusable)?;
         if std::fs::metadata(path).is_ok_and(|file| file.len() > COMPACTION_THRESHOLD)
-            && let Err(error) = database.compact()
+            && let Err(error) = database.compact(redb::CompactionMode::Balanced)
         {
             // Not fatal: the disk may be full, but the log is intact.
             tracing::warn!(file = %path.display(), %error, "failed to compact the Raft log file");

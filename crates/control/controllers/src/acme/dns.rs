@@ -141,8 +141,12 @@ impl DnsSolver {
                 let name = Name::from_ascii(&record.name)?;
                 let zone = Resolver::new(&self.resolvers).await.zone(&name).await?;
                 let key = rfc2136::parse_key_file(tokio::fs::read_to_string(key_file).await)?;
-                let sent =
-                    rfc2136::send(server, &key, rfc2136::message(action, zone, name, &record.value)).await;
+                let sent = match record.value.clone().try_into() {
+                    Ok(value) => {
+                        rfc2136::send(server, &key, rfc2136::message(action, zone, name, value)).await
+                    }
+                    Err(error) => Err(std::io::Error::other(error)),
+                };
                 sent.map_err(|source| DnsError::Update {
                     name: record.name.clone(),
                     server: server.clone(),

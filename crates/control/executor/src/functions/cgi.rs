@@ -69,7 +69,7 @@ pub fn variables(head: &Parts, caller: Caller, length: u64) -> Option<Vec<u8>> {
     for (name, value) in all {
         // Environment variables cannot contain NUL, so truncate at the first one.
         let value = value.into_iter().take_while(|byte| *byte != 0);
-        text.extend(name.into_bytes().into_iter().chain([b'=']).chain(value).chain([0]));
+        text.extend(name.into_bytes().into_iter().chain(*b"=").chain(value).chain([0]));
     }
     let length = u32::try_from(text.len()).ok().filter(|_| text.len() <= MAX_ENV_BYTES)?;
     Some([&length.to_be_bytes(), text.as_slice()].concat())

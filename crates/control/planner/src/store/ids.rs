@@ -11,8 +11,8 @@ impl Ids {
     /// Creates a generator from a 32-byte seed.
     pub fn new(seed: [u8; 32]) -> Self {
         let mut words = [0u64; 4];
-        for (word, bytes) in words.iter_mut().zip(seed.chunks_exact(8)) {
-            *word = bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+        for (word, bytes) in words.iter_mut().zip(seed.as_chunks().0) {
+            *word = u64::from_be_bytes(*bytes);
         }
         if words == [0; 4] {
             // An all-zero state would make the generator produce only zeros.

@@ -194,11 +194,12 @@ mod tests {
     impl Issuer {
         fn new() -> Issuer {
             let dir = tempfile::tempdir().expect("folder");
-            let made = rcgen::generate_simple_self_signed(["issuer".to_owned()]).expect("certificate");
-            std::fs::write(dir.path().join("issuer.crt"), made.cert.pem()).expect("write");
-            let public = made.signing_key.public_key_pem();
+            let signing_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key");
+            let cert = rcgen::CertificateParams::default().self_signed(&signing_key).expect("certificate");
+            std::fs::write(dir.path().join("issuer.crt"), cert.pem()).expect("write");
+            let public = signing_key.public_key_pem();
             std::fs::write(dir.path().join("issuer.pub"), public).expect("write");
-            let der = made.signing_key.serialize_der();
+            let der = signing_key.serialize_der();
             let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &der, &SystemRandom::new());
             Issuer { key: key.expect("key"), dir }
         }

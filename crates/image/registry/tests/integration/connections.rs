@@ -144,7 +144,7 @@ async fn the_registrys_certificate_is_renewed_while_it_serves() {
 async fn wants_certificates(authority: &Authority, to: SocketAddr) -> SocketAddr {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).expect("PEM")).expect("root");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = gantry_http_client::tls::provider();
     let verifier =
         rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
     let (certificate, key) = authority.certificate(&["127.0.0.1"]);

@@ -128,11 +128,12 @@ struct Issuer {
 
 impl Issuer {
     async fn start(life: u64) -> (Arc<Issuer>, ServeOptions) {
-        let made = rcgen::generate_simple_self_signed(["issuer".to_owned()]).expect("certificate");
+        let signing_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key");
+        let cert = rcgen::CertificateParams::default().self_signed(&signing_key).expect("certificate");
         let dir = scratch();
         let certificate = dir.path().join("issuer.crt");
-        std::fs::write(&certificate, made.cert.pem()).expect("write");
-        let der = made.signing_key.serialize_der();
+        std::fs::write(&certificate, cert.pem()).expect("write");
+        let der = signing_key.serialize_der();
         let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &der, &SystemRandom::new());
         let issuer = Arc::new(Issuer { key: key.expect("key"), life, asked: Mutex::default() });
         let address = serve(axum::Router::new().fallback(give_token).with_state(Arc::clone(&issuer))).await;

@@ -49,7 +49,7 @@ async fn answer(State(liar): State<Arc<FakeRegistry>>, request: Request) -> Resp
         let response = Response::builder().status(401).header("WWW-Authenticate", challenge);
         response.body(Body::from(body)).expect("response")
     };
-    if liar.busy.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+    if liar.busy.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
         let body = json!({"errors": [{"code": "TOOMANYREQUESTS", "message": "slow down"}]}).to_string();
         let response = Response::builder().status(429).header("Retry-After", liar.retry_after);
         return response.body(Body::from(body)).expect("response");

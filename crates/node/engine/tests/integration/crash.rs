@@ -68,7 +68,7 @@ fn busy_until_killed() {
         let workers = (0..3).map(|worker| {
             let engine = engine.clone();
             tokio::spawn(async move {
-                for n in 0.. {
+                for n in 0..u32::MAX {
                     let host = if n % 2 == 0 { no_network() } else { HostConfig::default() };
                     let name = Some(format!("busy-{worker}-{n}-{}", std::process::id()));
                     let request = CreateRequest { name, ..request("", sh("sleep 1000"), host) };

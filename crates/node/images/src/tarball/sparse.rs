@@ -59,8 +59,8 @@ impl MapText {
                 }
             }
         }
-        let segments = self.numbers.chunks_exact(2);
-        Ok(Some(segments.map(|pair| Segment { offset: pair[0], length: pair[1] }).collect()))
+        let segments = self.numbers.as_chunks().0.iter();
+        Ok(Some(segments.map(|&[offset, length]| Segment { offset, length }).collect()))
     }
 }
 

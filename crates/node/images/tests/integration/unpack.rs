@@ -338,7 +338,7 @@ fn damaged_archives_never_panic_nor_reach_outside() {
 
 /// Recomputes header checksums so that corrupted headers pass the checksum test.
 fn repair_checksums(archive: &mut [u8]) {
-    for block in archive.chunks_exact_mut(512).filter(|block| &block[257..262] == b"ustar") {
+    for block in archive.as_chunks_mut::<512>().0.iter_mut().filter(|block| &block[257..262] == b"ustar") {
         block[148..156].fill(b' ');
         let sum: u32 = block.iter().map(|byte| u32::from(*byte)).sum();
         block[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());

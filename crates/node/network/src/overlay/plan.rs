@@ -141,7 +141,7 @@ pub fn desired(state: &OverlayState, local: &BTreeSet<NetworkId>, underlay: Unde
     // A node that has no index yet has no address inside WireGuard either.
     let own_address = |encrypted: bool| match encrypted {
         true => own.map(|own| wireguard_address(own.index).into()),
-        false => Some(state.node_address).filter(|_| !is_alone),
+        false => (!is_alone).then_some(state.node_address),
     };
     let tunnel = |name, vni, encrypted: bool, mtu, peers| {
         let address: IpAddr = own_address(encrypted)?;

@@ -20,7 +20,7 @@ fn child() {
     let Some(dir) = std::env::var_os(DIR) else { return };
     let dir = std::path::PathBuf::from(dir);
     let networks = Networks::open(config(&dir)).expect("open");
-    for round in 0.. {
+    for round in 0..u32::MAX {
         let name = format!("n{}", round % 3);
         // The network may already exist, from a killed process.
         let _ = networks.create(NetworkSpec { name: name.clone(), ..NetworkSpec::default() });

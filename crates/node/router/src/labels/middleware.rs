@@ -236,7 +236,10 @@ fn shared(tree: &Tree) -> Result<HeaderChanges, LabelError> {
 fn headers(tree: &Tree) -> Result<HeaderChanges, LabelError> {
     let mut change = shared(tree)?;
     let name = |text: &str| text.parse::<HeaderName>().map_err(|_| LabelError::value(text, "header name"));
-    let value = |text: &str| HeaderValue::from_str(text).map_err(|_| LabelError::value(text, "header value"));
+    // `from_str` rejects UTF-8, which Traefik sends as it is.
+    let value = |text: &str| {
+        HeaderValue::from_bytes(text.as_bytes()).map_err(|_| LabelError::value(text, "header value"))
+    };
     // An empty value removes the header.
     let pair = |key: &str, text: &str| {
         Ok::<_, LabelError>((name(key)?, (!text.is_empty()).then(|| value(text)).transpose()?))

@@ -25,13 +25,10 @@ struct Backend {
 fn backend(name: &str, alpn: &[&str]) -> Backend {
     let own = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
-    let mut config =
-        rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| {
-                builder.with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key)
-            })
-            .expect("a configuration");
+    let mut config = rustls::ServerConfig::builder_with_provider(gantry_http_client::tls::provider())
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key))
+        .expect("a configuration");
     config.alpn_protocols = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let runtime = Runtime::new().expect("a runtime");

@@ -70,6 +70,15 @@ fn redirects_headers_and_prefixes_follow_the_labels() {
 }
 
 #[test]
+fn header_values_from_labels_may_be_utf8() {
+    let (router, _server) = middleware(&[("headers.customResponseHeaders.X-Site", "Zürich")]);
+    is(&router.get("web", "/"), 200, &["x-site: Zürich"]);
+    let users = ("basicauth.users", "ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=");
+    let (router, _server) = middleware(&[users, ("basicauth.realm", "Büro")]);
+    is(&router.get("web", "/"), 401, &["www-authenticate: Basic realm=\"Büro\""]);
+}
+
+#[test]
 fn only_who_knows_the_password_comes_in() {
     // ann:secret, as `htpasswd -s` writes it.
     let (router, server) = middleware(&[("basicauth.users", "ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=")]);

@@ -62,7 +62,7 @@ impl LogFile {
         let file = OpenOptions::new().create(true).append(true).mode(0o640).open(&self.path)?;
         self.size = file.metadata()?.len();
         // A crash may have left a partial line. Terminate it so that it does not corrupt the next one.
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if self.size > 0 {
             // `file` is write-only, so read through a second handle.
             File::open(&self.path)?.read_exact_at(&mut last, self.size - 1)?;

@@ -86,7 +86,7 @@ export function Chart({ kind: { title, unit, least, isSum = true }, times, lines
     ...marks.map((event): [string, number, Period] => (event.Type === "alert" ? ["--bad", 0.15, periodOf(event)] : ["--text", 0.6, [periodOf(event)[0], 0]])),
   ];
   const place = useRef<HTMLDivElement>(null);
-  const plot = useRef<uPlot>();
+  const plot = useRef<uPlot>(undefined);
   const [pointed, setPointed] = useState<number | null>();
   const names = lines.map((line) => line.label).join("\n");
   useEffect(() => {

@@ -34,7 +34,7 @@ function fly(map: HTMLElement, service: string, from: string, to: string): void 
 }
 
 /** Animates a chip for each task whose node changed. */
-export function useFlights(map: RefObject<HTMLElement>): void {
+export function useFlights(map: RefObject<HTMLElement | null>): void {
   const before = useRef(new Map<string, string>());
   const now = tasks.value;
   useEffect(() => {

@@ -2,7 +2,7 @@
 
 import { act } from "./api";
 import { here, reachable } from "./live";
-import { ask, type Question } from "./ui";
+import { ask, inputType, type Question } from "./ui";
 import { quoted } from "./words";
 
 export interface Field {
@@ -40,7 +40,7 @@ export function askForm<Name extends string>({ fields, command, run, ...rest }: 
         <label for={common.id}>{label}</label>
         {options ? <select {...common}>{options.map((option) => <option key={option}>{option}</option>)}</select>
           : type === "lines" ? <textarea {...common} rows={Math.min(8, Math.max(2, values[name].split("\n").length))} spellcheck={false} />
-          : <input {...common} type={type} pattern={pattern} min={0} step="any" autocomplete={type === "password" ? "new-password" : "off"} spellcheck={false} />}
+          : <input {...common} {...inputType(type)} pattern={pattern} min={0} step="any" autocomplete={type === "password" ? "new-password" : "off"} spellcheck={false} />}
         {hint && <small id={`hint-${name}`} class="quiet">{hint}</small>}
       </div>
     );

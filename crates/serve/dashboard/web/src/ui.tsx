@@ -215,7 +215,7 @@ export interface Question {
   verb: string;
   isDangerous?: boolean;
   /** An input field. */
-  input?: { label: string; value: string; type?: string; min?: number };
+  input?: { label: string; value: string; type?: "number"; min?: number };
   /** An opt-in checkbox. */
   option?: { label: string; details: string[] } | false;
   /** Further input fields, which `askForm` in `form.tsx` provides. */
@@ -291,7 +291,7 @@ function Dialog({ question: own }: { question: Question }) {
         {input && (
           <label>
             {input.label}
-            <input type={input.type ?? "text"} min={input.min} value={value} required
+            <input {...inputType(input.type ?? "text")} min={input.min} value={value} required
               onInput={(event) => setValue(event.currentTarget.value)} />
           </label>
         )}
@@ -372,6 +372,9 @@ export function usePolled<T>(read: (signal: AbortSignal) => Promise<T>, every: n
   }, [turn, ...on]);
   return [value, error, () => setTurn((turn) => turn + 1)];
 }
+
+/** Preact types the attributes of each kind of `input` separately, and does not accept a choice of kinds. */
+export const inputType = (type: "file" | "number" | "password" | "text") => ({ type: type as "text" });
 
 export function Trouble({ text }: { text: string }) {
   return text ? <p class="error" role="alert">{text}</p> : null;

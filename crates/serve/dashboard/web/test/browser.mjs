@@ -1,6 +1,5 @@
 // Drives the dashboard in a real browser: `node browser.mjs CASE ADDRESS`. Run by the `dashboard` acceptance tests.
 // A case is a function that a file in `cases` exports.
-// package.json pins Playwright to a version that still runs on Debian 12's Node.js 18.
 //
 // With SCREENSHOTS=DIR, some cases also take the documentation screenshots.
 

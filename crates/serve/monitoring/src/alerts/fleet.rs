@@ -13,7 +13,7 @@ pub(super) fn evaluate(state: &State) -> Vec<Alert> {
         let advice = || format!("See `gantry node pool ps {name}`, and the leader's daemon log");
         // A failed creation stops mattering once the pool no longer tries.
         let is_backing_off = status.backoff_until.is_some();
-        let errors = [Some(&status.list_error), Some(&status.create_error).filter(|_| is_backing_off)];
+        let errors = [Some(&status.list_error), is_backing_off.then_some(&status.create_error)];
         if let Some(error) = errors.into_iter().flatten().find(|error| !error.is_empty()) {
             let summary = format!("Node pool {name} cannot grow: {error}.");
             alerts

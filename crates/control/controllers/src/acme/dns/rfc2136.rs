@@ -61,8 +61,8 @@ pub(super) fn parse_key_file(content: io::Result<String>) -> Result<TSigner, Key
 }
 
 /// Builds the update that adds or deletes one TXT record. `zone` must contain `name`.
-pub(super) fn message(action: Action, zone: Name, name: Name, value: &str) -> Message {
-    let record = Record::from_rdata(name, TTL_SECS, RData::TXT(TXT::new(vec![value.to_owned()])));
+pub(super) fn message(action: Action, zone: Name, name: Name, value: TXT) -> Message {
+    let record = Record::from_rdata(name, TTL_SECS, RData::TXT(value));
     match action {
         Action::Present => update_message::append(record.into(), zone, false, false),
         Action::CleanUp => update_message::delete_by_rdata(record.into(), zone, false),

@@ -37,7 +37,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Slot {
     /// The slot's tasks. A `SmallVec` avoids a heap allocation in the common case of a single task. The
     /// saving matters because planning visits every slot of a service.
-    tasks: SmallVec<[Arc<Task>; 1]>,
+    tasks: SmallVec<Arc<Task>, 1>,
 }
 
 /// Whether a slot needs a new task.

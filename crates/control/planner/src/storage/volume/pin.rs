@@ -341,7 +341,7 @@ pub fn locate_one_off(
                 && old_name.split(':').next() == name.split(':').next()
                 && !records.iter().any(|record| record == old_name)
         };
-        let unclaimed = Some(here).filter(|_| !of_application(state, name).iter().any(is_replaced));
+        let unclaimed = (!of_application(state, name).iter().any(is_replaced)).then_some(here);
         if let Some(node) = only(nodes_of_path(state, name).into_iter()).or(unclaimed) {
             pin_to(&mut draft, name, node);
         }

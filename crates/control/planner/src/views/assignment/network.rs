@@ -188,7 +188,7 @@ pub(super) fn outdated(diff: &Diff<'_>) -> BTreeSet<NetworkId> {
         ids.extend(task.networks_attachments.iter().map(|it| it.network_id.clone()));
         services.insert(&task.service_id);
     }
-    let with_members = Some(&state.indexes.with_members).filter(|_| !diff.rerouted_nodes.is_empty());
+    let with_members = (!diff.rerouted_nodes.is_empty()).then_some(&state.indexes.with_members);
     let is_rerouted =
         |it: &&Arc<Service>| it.members.iter().any(|it| diff.rerouted_nodes.contains(&it.node_id));
     services.extend(state.services.listed(with_members).filter(is_rerouted).map(|it| &it.id));

@@ -60,7 +60,7 @@ impl Feed {
         let length = file.length().unwrap_or(0);
         // Saturate, because files that predate the feed were never counted.
         let less = |behind: u64| Some(behind.saturating_sub(length));
-        let _ = self.behind.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        let _ = self.behind.try_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 }
 

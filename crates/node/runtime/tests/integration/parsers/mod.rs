@@ -102,7 +102,9 @@ pub fn state(data: &[u8]) {
 pub fn id_maps(data: &[u8]) {
     let number = |bytes: &[u8]| u32::from_le_bytes(bytes.try_into().unwrap());
     let mappings: Vec<IdMapping> = data
-        .chunks_exact(12)
+        .as_chunks::<12>()
+        .0
+        .iter()
         .map(|range| IdMapping {
             container_id: number(&range[..4]),
             host_id: number(&range[4..8]),

@@ -55,7 +55,7 @@ function complete(context: CompletionContext, schema: Schema) {
 /** Edits `text`. A change that comes from outside can be undone like any other. */
 export function Editor({ text, schema, onChange }: { text: string; schema: Schema; onChange: (text: string) => void }) {
   const parent = useRef<HTMLDivElement>(null);
-  const view = useRef<EditorView>();
+  const view = useRef<EditorView>(undefined);
   /** The texts that were passed to `onChange` and have not come back yet. They are older than the editor's. */
   const reported = useRef(new Set<string>());
   useEffect(() => {

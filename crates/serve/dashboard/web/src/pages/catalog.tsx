@@ -7,7 +7,7 @@ import { ApplicationLink, Remove } from "../everywhere";
 import { askForm } from "../form";
 import { defaultRegistry, login, RegistryMenu, remember, useRegistries } from "../registry-secret";
 import { route, to } from "../route";
-import { Card, Command, List, Page, tell, Trouble, usePolled } from "../ui";
+import { Card, Command, inputType, List, Page, tell, Trouble, usePolled } from "../ui";
 import { ago, quoted } from "../words";
 
 interface Parameter {
@@ -72,7 +72,7 @@ function Input({ parameter, given, onChange }: { parameter: Parameter; given?: s
     <label>{name} {help}
       {type === "boolean" || type === "choice"
         ? <select {...common}>{[...((initial ?? "") === "" ? [""] : []), ...choices].map((one) => <option key={one}>{one}</option>)}</select>
-        : <input {...common} type={type === "integer" || type === "port" ? "number" : "text"} {...range} />}
+        : <input {...common} {...inputType(type === "integer" || type === "port" ? "number" : "text")} {...range} />}
     </label>
   );
 }

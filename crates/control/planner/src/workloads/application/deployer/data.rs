@@ -67,7 +67,8 @@ impl Step<'_> {
     /// Returns the snapshot of the release that is being deployed. If it has no ID yet, stores one and
     /// returns `None`, because a second write to the release in this batch would expect a stale version.
     fn snapshot(&mut self) -> Option<DataSnapshot> {
-        Some(self.edit_snapshot(|_| ())).filter(|_| self.plan.changes.is_empty())
+        let snapshot = self.edit_snapshot(|_| ());
+        self.plan.changes.is_empty().then_some(snapshot)
     }
 
     fn edit_snapshot(&mut self, change: impl FnOnce(&mut DataSnapshot)) -> DataSnapshot {
