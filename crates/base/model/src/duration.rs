@@ -12,6 +12,16 @@ pub fn nanos(value: i64) -> Duration {
 #[error("invalid duration {0:?}: expected numbers with units, for example 1m30s")]
 pub struct InvalidDuration(String);
 
+/// Parses a Go duration, or a whole number of days such as `30d`, for which Go has no unit.
+///
+/// # Errors
+///
+/// Fails like [`parse`].
+pub fn parse_with_days(text: &str) -> Result<Duration, InvalidDuration> {
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
+    days.map_or_else(|| parse(text), |days| Ok(Duration::from_hours(u64::from(days) * 24)))
+}
+
 /// Parses a Go duration, such as `300ms`, `1.5h` or `1m30s`. `0` needs no unit.
 ///
 /// # Errors

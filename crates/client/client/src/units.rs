@@ -122,9 +122,7 @@ pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
     if text.is_empty() {
         return Ok(String::new());
     }
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok());
-    let days = days.map(|days| std::time::Duration::from_hours(u64::from(days) * 24));
-    if let Some(duration) = days.or(gantry_model::duration::parse(text.trim_start_matches('-')).ok())
+    if let Ok(duration) = gantry_model::duration::parse_with_days(text.trim_start_matches('-'))
         && text.ends_with(|c: char| c.is_ascii_alphabetic())
     {
         let nanos = now.as_nanosecond() - duration.as_nanos().cast_signed();
@@ -140,7 +138,7 @@ pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
     let parsed = with_time.parse::<Timestamp>().or_else(|_| format!("{with_time}Z").parse::<Timestamp>());
     let moment = parsed.map_err(|_| {
         Error::invalid(format!(
-            "invalid time {text:?}: expected RFC 3339, unix seconds or a duration such as 10m"
+            "invalid time {text:?}: expected RFC 3339, unix seconds or a duration such as 10m or 7d"
         ))
     })?;
     Ok(format!("{}.{:09}", moment.as_second(), moment.subsec_nanosecond()))

@@ -345,9 +345,7 @@ fn number<T: FromStr + PartialOrd + Display>(
 
 /// Parses a Go duration or a number of days, such as `7d`.
 fn span(text: &str, least: Duration) -> Result<Duration, InvalidSetting> {
-    let days = text.strip_suffix('d').and_then(|days| DAY.checked_mul(days.parse().ok()?));
-    let read =
-        days.or_else(|| duration::parse(text).ok()).filter(|span| (least..=MAX_DURATION).contains(span));
+    let read = duration::parse_with_days(text).ok().filter(|span| (least..=MAX_DURATION).contains(span));
     read.ok_or_else(|| InvalidSetting::Duration { text: text.to_owned(), least })
 }
 

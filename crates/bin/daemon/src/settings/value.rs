@@ -80,9 +80,7 @@ pub(super) fn seconds(value: &str) -> Result<Duration, Expected> {
 
 /// Parses a duration. Also accepts days, such as `30d`.
 pub(crate) fn duration(value: &str) -> Result<Duration, Expected> {
-    let days = value.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    let days = days.map(|days| Duration::from_hours(u64::from(days) * 24));
-    days.or(gantry_model::duration::parse(value).ok()).ok_or(Expected("a duration such as 30d, 12h or 0s"))
+    gantry_model::duration::parse_with_days(value).map_err(|_| Expected("a duration such as 30d, 12h or 0s"))
 }
 
 pub(crate) fn bytes(value: &str) -> Result<u64, Expected> {

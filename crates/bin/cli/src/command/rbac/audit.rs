@@ -59,9 +59,6 @@ pub struct Arguments {
 pub async fn run(mut arguments: Arguments, context: &Context) -> Result<()> {
     arguments.filter.extend(arguments.user.iter().map(|user| format!("user={user}")));
     arguments.filter.extend(arguments.refused.then(|| "outcome=refused".to_owned()));
-    // Convert days to hours, because Go durations have no day unit.
-    let days = arguments.since.as_deref().and_then(|since| since.strip_suffix('d')?.parse::<u32>().ok());
-    arguments.since = days.map(|days| format!("{}h", u64::from(days) * 24)).or(arguments.since);
     if let Some(format) = &arguments.format {
         Template::parse(format)?;
     }

@@ -61,8 +61,7 @@ struct InvalidLifetime;
 
 /// Parses a Go duration or a number of days (`90d`) into seconds.
 fn lifetime(text: &str) -> Result<u64, InvalidLifetime> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u64>().ok()?.checked_mul(24 * 60 * 60));
-    let seconds = days.or_else(|| Some(gantry_model::duration::parse(text).ok()?.as_secs()));
+    let seconds = gantry_model::duration::parse_with_days(text).ok().map(|it| it.as_secs());
     seconds.filter(|seconds| *seconds > 0).ok_or(InvalidLifetime)
 }
 
