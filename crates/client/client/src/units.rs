@@ -2,6 +2,7 @@
 
 use crate::error::{Error, Result};
 use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use std::time::Duration;
 
 const DECIMAL: [&str; 9] = ["B", "kB", "MB", "GB", "TB", "PB", "EB", "ZB", "YB"];
@@ -115,10 +116,15 @@ pub fn precise_stamp(text: &str) -> String {
 /// Converts a `--since` or `--until` value to a Unix time of the form `seconds.nanoseconds`. Accepts these
 /// formats:
 ///
-/// - An RFC 3339 timestamp, in which the time and the zone are optional. The default zone is UTC.
+/// - An RFC 3339 timestamp, in which the time and the zone are optional. As in Docker, the default
+///   zone is the local one.
 /// - A Unix time in seconds.
 /// - A Go duration or a number of days such as `7d`, which is subtracted from `now`.
 pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
+    parse_since_in(text, now, &TimeZone::system())
+}
+
+fn parse_since_in(text: &str, now: Timestamp, local: &TimeZone) -> Result<String> {
     if text.is_empty() {
         return Ok(String::new());
     }
@@ -131,11 +137,11 @@ pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
     if text.bytes().all(|b| b.is_ascii_digit() || b == b'.') && text.bytes().any(|b| b.is_ascii_digit()) {
         return Ok(text.to_owned());
     }
-    let with_time = match text.len() {
-        10 => format!("{text}T00:00:00"),
-        _ => text.trim_end_matches(" UTC").to_owned(),
+    let in_zone = |text: &str, zone: TimeZone| zone.to_timestamp(text.parse()?);
+    let parsed = match text.strip_suffix(" UTC") {
+        Some(text) => in_zone(text, TimeZone::UTC),
+        None => text.parse().or_else(|_| in_zone(text, local.clone())),
     };
-    let parsed = with_time.parse::<Timestamp>().or_else(|_| format!("{with_time}Z").parse::<Timestamp>());
     let moment = parsed.map_err(|_| {
         Error::invalid(format!(
             "invalid time {text:?}: expected RFC 3339, unix seconds or a duration such as 10m or 7d"
@@ -216,7 +222,9 @@ mod tests {
     fn since_takes_every_form() {
         let now: Timestamp = "2024-01-01T00:01:00Z".parse().unwrap();
         assert_eq!(parse_since("1m", now).unwrap(), "1704067200.000000000");
-        assert_eq!(parse_since("2024-01-01", now).unwrap(), "1704067200.000000000");
+        let east = TimeZone::fixed(jiff::tz::offset(1));
+        assert_eq!(parse_since_in("2024-01-01", now, &TimeZone::UTC).unwrap(), "1704067200.000000000");
+        assert_eq!(parse_since_in("2024-01-01T01:00:00", now, &east).unwrap(), "1704067200.000000000");
         assert_eq!(parse_since("2024-01-01T00:00:00.5Z", now).unwrap(), "1704067200.500000000");
         assert_eq!(parse_since("1704067200", now).unwrap(), "1704067200");
         assert_eq!(parse_since("1d", now).unwrap(), "1703980860.000000000");
