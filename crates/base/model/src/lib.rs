@@ -14,7 +14,7 @@
 //!   [`build`].
 //! - Cluster objects: [`swarm`], [`node`], [`service`], [`task`], [`secret`], [`overlay`], [`store`].
 //! - Gantry extensions: [`job`], [`function`], [`handover`], [`http_ingress`], [`qos_class`], [`team`],
-//!   [`fault`], [`member`], [`plan`], [`backup`].
+//!   [`fault`], [`member`], [`plan`], [`backup`], [`history`], [`service_log`], [`eviction`].
 //! - Value formats: [`duration`], [`size`], [`rate`], [`time`], [`subnet`].
 //! - Go compatibility: [`json`], [`template`].
 //!
@@ -38,6 +38,7 @@ pub mod duration;
 pub mod empty_as_none;
 pub mod endpoint;
 pub mod error;
+pub mod eviction;
 pub mod fault;
 pub mod format;
 pub mod function;

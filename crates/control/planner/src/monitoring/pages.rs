@@ -5,6 +5,7 @@ use crate::ids::Ids;
 use crate::object::ObjectRef;
 use crate::resource::Typed;
 use crate::state::State;
+use gantry_model::eviction::{Claim, fair_order};
 use gantry_model::history::Event;
 use gantry_resources::history::HistoryPage;
 use gantry_resources::{RawResource, Resource};
@@ -68,32 +69,28 @@ impl<'s> Pages<'s> {
     /// [`MAX_SIZE`]. The last are the oldest of the largest application of the largest team, so a noisy
     /// application pushes out only its own history. A page with a firing alert stays.
     pub fn garbage(&self, has_team: impl Fn(&str) -> bool, now: Timestamp) -> Vec<Change> {
-        /// The pages that can be removed, newest first, each with its size.
-        type Removable<'s> = Vec<(Timestamp, usize, &'s RawResource)>;
-        let (mut garbage, mut total) = (Vec::new(), 0);
-        let mut teams = BTreeMap::<&str, Vec<Removable<'s>>>::new();
-        for ((team, _), pages) in &self.0 {
-            let mut removable = Removable::new();
+        let (mut garbage, mut removable, mut total) = (Vec::new(), Vec::new(), 0);
+        for (&(team, group), pages) in &self.0 {
             for Typed { raw, spec, .. } in pages {
                 let end = spec.events.iter().map(Event::end).max().unwrap_or_default();
                 if !has_team(team) || now.duration_since(end) > RETENTION {
                     garbage.push(*raw);
                     continue;
                 }
-                let size = spec.events.iter().map(size).sum();
+                let size = spec.events.iter().map(size).sum::<usize>() as u64;
                 total += size;
-                removable.extend((end != Timestamp::MAX).then_some((end, size, *raw)));
+                removable.extend((end != Timestamp::MAX).then_some((end, *raw, Claim { team, group, size })));
             }
-            removable.sort_by(|a, b| (b.0, &b.2.metadata.name).cmp(&(a.0, &a.2.metadata.name)));
-            teams.entry(team).or_default().push(removable);
         }
-        let sum = |pages: &Removable<'s>| pages.iter().map(|it| it.1).sum::<usize>();
-        while total > MAX_SIZE
-            && let Some(team) = teams.values_mut().max_by_key(|team| team.iter().map(sum).sum::<usize>())
-            && let Some((_, size, page)) = team.iter_mut().max_by_key(|pages| sum(pages)).and_then(Vec::pop)
-        {
-            total -= size;
-            garbage.push(page);
+        if total > MAX_SIZE as u64 {
+            removable.sort_by_key(|(end, page, _)| (*end, &page.metadata.name));
+            let mut order = fair_order(removable, |(.., claim)| *claim);
+            while total > MAX_SIZE as u64
+                && let Some((_, page, claim)) = order.next()
+            {
+                total -= claim.size;
+                garbage.push(page);
+            }
         }
         garbage.into_iter().map(|page| Change::delete(ObjectRef::Resource(page.key()))).collect()
     }

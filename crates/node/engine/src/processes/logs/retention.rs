@@ -9,6 +9,7 @@ use crate::dirs::{make_private, names, remove_small};
 use crate::error::{Result, io};
 use crate::record::{LogChoice, Record};
 use gantry_linux::host::Disk;
+use gantry_model::eviction::{Claim, fair_order};
 use gantry_model::id::ContainerId;
 use gantry_model::service_log::ServiceLog;
 use gantry_runtime::monitor::rotation::{Form, name};
@@ -219,29 +220,10 @@ fn excess(mut logs: Vec<RetainedLog>, oldest: Timestamp, budget: u64) -> Vec<Ret
     excess
 }
 
-/// Yields logs in the order in which they give way: always the oldest log of the largest service of the
-/// largest team. A noisy service therefore loses its own logs first, and a team gains nothing from having
-/// many services.
+/// Yields logs in the order in which they give way.
 pub(crate) fn eviction_order(mut logs: Vec<RetainedLog>) -> impl Iterator<Item = RetainedLog> {
-    /// Each group's total size and members, by name.
-    type Groups<T> = BTreeMap<String, (u64, T)>;
-    logs.sort_by_key(|log| std::cmp::Reverse(log.source.removed));
-    let mut teams: Groups<Groups<Vec<RetainedLog>>> = BTreeMap::new();
-    for log in logs {
-        let team = teams.entry(log.source.team.clone()).or_default();
-        let service = team.1.entry(log.source.service_name.clone()).or_default();
-        (team.0, service.0) = (team.0 + log.size, service.0 + log.size);
-        service.1.push(log);
-    }
-    std::iter::from_fn(move || {
-        teams.retain(|_, team| !team.1.is_empty());
-        let team = teams.values_mut().max_by_key(|team| team.0)?;
-        let service = team.1.values_mut().max_by_key(|service| service.0)?;
-        let log = service.1.pop()?;
-        (team.0, service.0) = (team.0 - log.size, service.0 - log.size);
-        team.1.retain(|_, service| !service.1.is_empty());
-        Some(log)
-    })
+    logs.sort_by_key(|log| log.source.removed);
+    fair_order(logs, |log| Claim { team: &log.source.team, group: &log.source.service_name, size: log.size })
 }
 
 #[cfg(test)]
