@@ -40,7 +40,7 @@ pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>, r
             _ => None,
         });
         let (logs, closing): (Vec<Log>, _) = (logs.collect(), context.closing.clone());
-        if logs.is_empty() && retention.is_empty() {
+        if logs.is_empty() && !retention.is_due() {
             continue;
         }
         let retention = Arc::clone(&retention);
@@ -56,7 +56,9 @@ pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>, r
                     tracing::warn!(error = error.full_message(), "failed to compress log; will retry");
                 }
             }
-            if let Err(error) = retention.maintain(Timestamp::now(), || !closing.is_cancelled()) {
+            if retention.is_due()
+                && let Err(error) = retention.maintain(Timestamp::now(), || !closing.is_cancelled())
+            {
                 tracing::warn!(error = error.full_message(), "failed to delete an expired log");
             }
         });

@@ -22,13 +22,14 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const METADATA_FILE: &str = "metadata.json";
 /// The name that the files of a retained log have before their number.
 const LOG_FILE: &str = "json.log";
 /// The default budget, in percent of the disk.
 const DEFAULT_DISK_SHARE: u64 = 5;
+const EXPIRY_INTERVAL: Duration = Duration::from_mins(10);
 /// Limits the memory and the inodes that a crash loop takes.
 const MAX_LOGS_PER_SERVICE: usize = 1000;
 
@@ -58,6 +59,8 @@ pub(crate) struct Retention {
     dir: PathBuf,
     max_age: Duration,
     max_size: Option<u64>,
+    /// When [`Self::maintain`] has work to do next.
+    due_at: Mutex<Instant>,
     /// Loaded at the first use, so that it does not delay the daemon's start.
     index: OnceLock<Mutex<BTreeMap<ContainerId, RetainedLog>>>,
 }
@@ -70,7 +73,13 @@ pub(crate) fn describe(record: &Record) -> Option<ServiceLog> {
 impl Retention {
     pub fn new(config: &EngineConfig) -> Self {
         let (max_age, max_size) = (config.log_retention_age, config.log_retention_size);
-        Self { dir: config.data_dir.join("logs"), max_age, max_size, index: OnceLock::new() }
+        Self {
+            dir: config.data_dir.join("logs"),
+            max_age,
+            max_size,
+            due_at: Mutex::new(Instant::now()),
+            index: OnceLock::new(),
+        }
     }
 
     fn index(&self) -> &Mutex<BTreeMap<ContainerId, RetainedLog>> {
@@ -131,12 +140,14 @@ impl Retention {
             return Err(io("retain the log in", &dir)(error));
         }
         self.index().lock().insert(id, RetainedLog { size: size(&dir), ..log });
+        *self.due_at.lock() = Instant::now();
         Ok(())
     }
 
-    /// Returns whether there are known to be no retained logs. Does not block.
-    pub fn is_empty(&self) -> bool {
-        self.index.get().is_some_and(|index| index.lock().is_empty())
+    /// Returns whether a log has been added since the last [`Self::maintain`], or one may have expired. Does
+    /// not block.
+    pub fn is_due(&self) -> bool {
+        *self.due_at.lock() <= Instant::now()
     }
 
     /// Returns the files of a retained log.
@@ -158,6 +169,7 @@ impl Retention {
 
     /// Compresses the new logs while `goes_on` holds, and then deletes what exceeds the limits.
     pub fn maintain(&self, now: Timestamp, goes_on: impl Fn() -> bool) -> Result<()> {
+        *self.due_at.lock() = Instant::now() + self.max_age.min(EXPIRY_INTERVAL);
         for new in self.list().into_iter().filter(|log| !log.is_settled).take_while(|_| goes_on()) {
             let id = &new.id;
             let Some(log) = self.log(id) else { continue };
