@@ -17,7 +17,6 @@ use gantry_executor::faults::nodes::{NodeRequest, query};
 use gantry_http_client::send_over;
 use gantry_model::error::chain;
 use gantry_model::id::{ContainerId, NodeId};
-use gantry_model::node::NodeState;
 use gantry_planner::State;
 use gantry_planner::logs::LogSelector;
 use http::{Method, Request, StatusCode, header};
@@ -97,18 +96,12 @@ pub async fn list(
     };
     let target = format!("{}?{names}", ListNodeLogs::OPERATION.path);
     let request = NodeRequest { method: Method::GET, target: &target, timeout: NODE_TIMEOUT };
-    let (down, up): (Vec<_>, Vec<_>) = nodes
-        .into_iter()
-        .filter_map(|id| state.node(id))
-        .partition(|node| node.status.state == NodeState::Down);
-    let bodies = up.iter().map(|node| (node.id.clone(), Vec::new())).collect();
-    let (mut answers, mut failures) = request.ask::<Vec<ServiceLog>>(cluster, state, bodies).await;
-    failures.extend(down.iter().map(|node| format!("node {} is down", node.description.hostname)));
+    let (answers, failures) = request.ask_each::<Vec<ServiceLog>>(cluster, state, nodes).await;
     let mut sources = Vec::new();
-    for node in up {
+    for (node, logs) in answers {
         // A log with another node ID is from a cluster that the machine has left.
-        let own = answers.remove(&node.id).into_iter().flatten().filter(|log| log.node_id == node.id);
-        sources.extend(own.map(|log| LogSource { log, hostname: node.description.hostname.clone() }));
+        let own = logs.into_iter().filter(|log| log.node_id == node);
+        sources.extend(own.map(|log| LogSource { log, hostname: state.hostname(&node).to_owned() }));
     }
     (sources, failures.into_iter().map(|failure| format!("{failure}, so its logs are missing")).collect())
 }

@@ -11,7 +11,7 @@ use gantry_model::node::NodeState;
 use gantry_planner::State;
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum number of concurrent node requests.
@@ -52,8 +52,20 @@ pub type NodeResponses<T> = (BTreeMap<NodeId, T>, Vec<String>);
 impl NodeRequest<'_> {
     /// Sends the request to all nodes that are not marked as down.
     pub async fn ask_all<T: DeserializeOwned>(&self, cluster: &Cluster, state: &State) -> NodeResponses<T> {
-        let (down, up): (Vec<_>, Vec<_>) =
-            state.nodes().iter().partition(|node| node.status.state == NodeState::Down);
+        self.ask_each(cluster, state, state.nodes().iter().map(|node| &node.id).collect()).await
+    }
+
+    /// Sends the request to those of `nodes` that are not marked as down.
+    pub async fn ask_each<T: DeserializeOwned>(
+        &self,
+        cluster: &Cluster,
+        state: &State,
+        nodes: BTreeSet<&NodeId>,
+    ) -> NodeResponses<T> {
+        let (down, up): (Vec<_>, Vec<_>) = nodes
+            .into_iter()
+            .filter_map(|id| state.node(id))
+            .partition(|node| node.status.state == NodeState::Down);
         let bodies = up.into_iter().map(|node| (node.id.clone(), Vec::new())).collect();
         let (answers, mut silent) = self.ask(cluster, state, bodies).await;
         silent.extend(down.into_iter().map(|node| format!("node {} is down", node.description.hostname)));

@@ -1,7 +1,6 @@
 //! Decides which logs a search covers, and whose they are.
 
 use crate::application::{self, transfer};
-use crate::error::ValidationError;
 use crate::state::State;
 use crate::status::is_up_to_date;
 use crate::team;
@@ -9,7 +8,6 @@ use gantry_model::id::NodeId;
 use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::service_log::ServiceLog;
 use gantry_model::team::{Transfer, team_of};
-use gantry_resources::Resource;
 use gantry_resources::application::{LABEL_HASH, LABEL_STACK};
 use gantry_resources::release::{Release, ReleaseState};
 use jiff::Timestamp;
@@ -41,6 +39,8 @@ pub struct LogSelection<'s> {
     transfers: Vec<Transfer>,
     /// The selected services that exist.
     pub services: Vec<&'s Arc<Service>>,
+    /// The application's last release, if that has failed.
+    failed_release: Option<&'s Release>,
     /// The hashes that the containers of the selected release have.
     hashes: Option<BTreeSet<&'s str>>,
 }
@@ -60,9 +60,13 @@ impl<'s> LogSelection<'s> {
                 state.services().iter().filter(|it| names(it.id.as_str()) || names(&it.spec.name)).collect()
             }
         };
+        let last = selector.application.as_ref().and_then(|name| application::releases(state, name).pop());
+        let failed =
+            last.filter(|it| matches!(it.status.state, ReleaseState::Failed | ReleaseState::Aborted));
         Self {
             state,
             selector,
+            failed_release: failed.map(|it| it.spec),
             transfers: transfer::transfers(state).cloned().collect(),
             services,
             hashes: None,
@@ -71,29 +75,24 @@ impl<'s> LogSelection<'s> {
 
     /// Narrows the selection to the selector's release, if it has one. The hash of a service can change
     /// without new containers, so this goes by the task template.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the release is not stored.
-    pub fn with_release(mut self) -> Result<Self, ValidationError> {
-        let Some(number) = self.selector.release else { return Ok(self) };
+    /// Returns `None` if the release is not stored.
+    pub fn with_release(mut self) -> Option<Self> {
+        let Some(number) = self.selector.release else { return Some(self) };
         let of_service = || self.services.first()?.spec.labels.get(LABEL_STACK);
         let name = self.selector.application.as_ref().or_else(of_service).map_or("", String::as_str);
         let all = application::releases(self.state, name);
-        let release = all.iter().find(|it| it.spec.number == number).ok_or_else(|| {
-            ValidationError::NoSuchResource { noun: Release::NOUN, name: number.to_string() }
-        })?;
+        let release = all.iter().find(|it| it.spec.number == number)?;
         let is_same = |(key, spec): &(&String, &ServiceSpec)| {
             release.spec.services.get(*key).is_some_and(|own| own.task_template == spec.task_template)
         };
         let same = all.iter().flat_map(|it| &it.spec.services).filter(is_same);
         self.hashes =
             Some(same.filter_map(|(_, spec)| spec.labels.get(LABEL_HASH)).map(String::as_str).collect());
-        Ok(self)
+        Some(self)
     }
 
     fn is_all(&self) -> bool {
-        self.selector.all || self.hashes.is_some()
+        self.selector.all || self.selector.release.is_some()
     }
 
     /// Returns the nodes that may have selected logs. Only the nodes know where removed containers were.
@@ -123,21 +122,17 @@ impl<'s> LogSelection<'s> {
     /// containers say why.
     fn is_current(&self, log: &ServiceLog) -> bool {
         let Some(service) = self.state.service(&log.service_id) else { return false };
-        let Some(name) = &self.selector.application else { return log.removed.is_none() };
+        if self.selector.application.is_none() {
+            return log.removed.is_none();
+        }
         let is_served = self.state.task(&log.task_id).is_some_and(|task| {
             // A replica that has moved to another node has left its log in another container.
             is_up_to_date(service, task)
                 || task.spec.container_spec == service.spec.task_template.container_spec
         });
-        let has_failed = || {
-            application::releases(self.state, name).last().is_some_and(|last| {
-                let hash = last.spec.services.get(log.key()).and_then(|spec| spec.labels.get(LABEL_HASH));
-                matches!(last.status.state, ReleaseState::Failed | ReleaseState::Aborted)
-                    && hash == Some(&log.config_hash)
-                    && hash != service.spec.labels.get(LABEL_HASH)
-            })
-        };
-        is_served && log.removed.is_none() || has_failed()
+        let failed = self.failed_release.and_then(|it| it.services.get(log.key())?.labels.get(LABEL_HASH));
+        let has_failed = failed == Some(&log.config_hash) && failed != service.spec.labels.get(LABEL_HASH);
+        is_served && log.removed.is_none() || has_failed
     }
 
     /// Returns the team that has a log now. It is empty if the team was removed and its name used again.

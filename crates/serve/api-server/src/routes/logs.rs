@@ -49,9 +49,9 @@ async fn search(daemon: Shared, principal: Principal, Params(request): Params<Se
         )),
     };
     let (selection, refusal) = match (selection.with_release(), refusal) {
-        (Ok(selection), refusal) => (selection, refusal),
-        (Err(_), Some(refusal)) if !existing.is_empty() => return Err(refusal),
-        (Err(_), _) => {
+        (Some(selection), refusal) => (selection, refusal),
+        (None, Some(refusal)) if !existing.is_empty() => return Err(refusal),
+        (None, _) => {
             return Err(ApiError::not_found(format!(
                 "{noun} {name} has no release {}. Old releases are pruned, and all are removed with their \
                  application, but their logs are kept. Select those with --since or --all",
