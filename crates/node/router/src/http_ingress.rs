@@ -107,8 +107,7 @@ pub struct HttpIngress {
     /// A counter that signals when requests start waiting for a task. The counter is incremented each time a
     /// service's number of waiting requests rises from zero.
     waiting: watch::Sender<u64>,
-    /// Signals changes of `wanted`.
-    changes: watch::Sender<()>,
+    port_changes: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -142,7 +141,7 @@ impl HttpIngress {
             wanted: Mutex::default(),
             state: Mutex::default(),
             waiting: watch::Sender::default(),
-            changes: watch::Sender::default(),
+            port_changes: watch::Sender::default(),
         }
     }
 
@@ -163,13 +162,23 @@ impl HttpIngress {
 
     /// Modifies the desired state. Call [`HttpIngress::follow`] to apply it.
     pub fn learn(&self, change: impl FnOnce(&mut DesiredRouterState)) {
-        change(&mut self.wanted.lock());
-        self.changes.send_replace(());
+        let mut wanted = self.wanted.lock();
+        let before = wanted.services.clone();
+        change(&mut wanted);
+        let has_new_ports = wanted.services.iter().any(|(id, service)| {
+            before
+                .get(id)
+                .is_none_or(|old| !old.is_same(service) && old.routed_ports() != service.routed_ports())
+        });
+        drop(wanted);
+        if has_new_ports {
+            self.port_changes.send_replace(());
+        }
     }
 
-    /// Returns a receiver that is notified when the desired state has been modified.
-    pub fn changes(&self) -> watch::Receiver<()> {
-        self.changes.subscribe()
+    /// Returns a receiver that is notified when the routes of a service name other container ports.
+    pub fn port_changes(&self) -> watch::Receiver<()> {
+        self.port_changes.subscribe()
     }
 
     /// Applies the desired state, starting or stopping the reverse proxy as needed. Blocks until no new

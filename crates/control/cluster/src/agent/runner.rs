@@ -405,43 +405,38 @@ impl Driver {
     async fn supervised<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         let (id, controller, reports) =
             (self.task.id.clone(), Arc::clone(&self.controller), Arc::clone(&self.reports));
-        let roles = {
-            let (id, controller, reports) = (id.clone(), Arc::clone(&controller), Arc::clone(&reports));
-            async move {
-                let container = reports.get(&id).and_then(|status| status.container_status);
-                let mut known = container.map(|container| container.role).unwrap_or_default();
-                loop {
-                    known = controller.next_role(&known).await;
-                    if let Some(mut status) = reports.get(&id) {
-                        status.container_status.get_or_insert_default().role.clone_from(&known);
-                        reports.put(&id, status);
-                    }
-                }
+        let update = |change: &dyn Fn(&mut TaskStatus)| {
+            if let Some(mut status) = reports.get(&id) {
+                change(&mut status);
+                reports.put(&id, status);
             }
         };
-        let ports = {
-            let (id, controller, reports) = (id.clone(), Arc::clone(&controller), Arc::clone(&reports));
-            async move {
-                let running = || reports.get(&id).filter(|status| status.state == TaskState::Running);
-                while let Some(last) = running() {
-                    let known = last.container_status.and_then(|container| container.closed_ports);
-                    let closed = controller.next_closed_ports(known.as_deref()).await;
-                    if let Some(mut status) = running() {
-                        status.container_status.get_or_insert_default().closed_ports = closed;
-                        reports.put(&id, status);
-                    }
-                }
-                std::future::pending().await
+        let last = reports.get(&id).unwrap_or_default();
+        let container = last.container_status.unwrap_or_default();
+        let roles = async {
+            let mut known = container.role;
+            loop {
+                known = controller.next_role(&known).await;
+                update(&|status| status.container_status.get_or_insert_default().role.clone_from(&known));
             }
         };
-        let conditions = async move {
-            let mut known = reports.get(&id).and_then(|status| status.condition);
+        let ports = async {
+            let mut known = container.closed_ports;
+            loop {
+                known = controller.next_closed_ports(known.as_deref()).await;
+                update(&|status| {
+                    status.container_status.get_or_insert_default().closed_ports.clone_from(&known)
+                });
+            }
+        };
+        let conditions = async {
+            let mut known = last.condition;
             loop {
                 let (condition, err) = controller.next_condition(known).await.unzip();
                 known = condition;
-                if let Some(last) = reports.get(&id) {
-                    reports.put(&id, TaskStatus { condition, err: err.unwrap_or_default(), ..last });
-                }
+                update(&|status| {
+                    (status.condition, status.err) = (condition, err.clone().unwrap_or_default())
+                });
             }
         };
         tokio::select! {
@@ -449,7 +444,7 @@ impl Driver {
             result = self.unless_stopped(step) => result,
             never = conditions => never,
             never = roles => never,
-            never = ports => never,
+            never = ports, if last.state == TaskState::Running => never,
         }
     }
 

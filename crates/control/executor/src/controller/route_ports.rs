@@ -54,7 +54,7 @@ impl Controller {
 
     pub(super) async fn watch_routes(&self, known: Option<&ClosedPorts>) -> Option<Box<ClosedPorts>> {
         let routed = || self.http_ingress.service(&self.context.task.service_id).map(|it| it.routed_ports());
-        let (start, mut changes, mut ports) = (Instant::now(), self.http_ingress.changes(), routed());
+        let (start, mut changes, mut ports) = (Instant::now(), self.http_ingress.port_changes(), routed());
         loop {
             let interval = match known {
                 Some(_) => (start.elapsed() / 8).clamp(MIN_INTERVAL, MAX_INTERVAL),
