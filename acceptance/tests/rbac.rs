@@ -7,6 +7,7 @@ mod dashboard;
 mod endpoints;
 mod escapes;
 mod http_ingress;
+mod monitoring;
 mod permission_matrix;
 mod providers;
 mod registry;
@@ -36,6 +37,7 @@ pub fn register(suite: &mut Suite) {
             endpoints::CASES,
             escapes::CASES,
             teams::CASES,
+            monitoring::CASES,
             users::CASES,
             clients::CASES,
             http_ingress::CASES,
