@@ -10,6 +10,7 @@ use std::time::Duration;
 
 pub const CASES: &[Case<Nodes>] = &[
     full("a route to a closed port is reported without traffic, and a slow start is not (NC3)", closed),
+    full("a version that listens only on loopback does not replace a working one", loopback),
     full("the tasks of the old version keep their port during an update (L1)", changed),
 ];
 
@@ -59,6 +60,25 @@ fn closed(nodes: &Nodes) {
     assert_eq!(events(), "1/succeeded");
     cli.ok("service abort slow_web");
     wait::until("the event", WAIT_TIMEOUT, || wait::that(events().contains("2/canceled"), events()));
+}
+
+fn loopback(nodes: &Nodes) {
+    deploy(nodes, "shop", "exec /sample-server", 80, "");
+    let server = "[busybox, httpd, -f, -p, '127.0.0.1:80']";
+    let file = format!(
+        "services: {{web: {{image: '{IMAGE}', command: {server}, x-gantry: {{host: shop.test, port: 80}}}}}}"
+    );
+    let failed = nodes.cli(1).with_input("up --project-name shop --file -", file.as_bytes());
+    assert!(failed.code != 0 && failed.err.contains("it listens on 127.0.0.1:80"), "{}", failed.err);
+    let get = || request::get_at(&format!("{}:80", nodes.address(1)), "shop.test", "");
+    get().expect("the old version answers");
+
+    let stop_first = "deploy: {update_config: {order: stop-first}}";
+    deploy(nodes, "shop", "exec /sample-server", 80, stop_first);
+    let file = file.replace("x-gantry", &format!("{stop_first}, x-gantry"));
+    let failed = nodes.cli(1).with_input("up --project-name shop --file -", file.as_bytes());
+    assert!(failed.code != 0 && failed.err.contains("it listens on 127.0.0.1:80"), "{}", failed.err);
+    wait::until("the old version answers again", WAIT_TIMEOUT, get);
 }
 
 fn changed(nodes: &Nodes) {

@@ -15,6 +15,7 @@ mod message;
 pub mod neighbour;
 pub mod qdisc;
 pub mod route;
+pub mod sock_diag;
 pub mod wireguard;
 
 pub(crate) use message::family;
@@ -144,6 +145,15 @@ impl Socket {
     /// Returns [`Error::Socket`] if the socket cannot be created, bound or configured.
     pub fn generic() -> Result<Self, Error> {
         Self::open(Some(netlink::GENERIC))
+    }
+
+    /// Opens a socket for [`sock_diag`] in the calling thread's network namespace.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Socket`] if the socket cannot be created, bound or configured.
+    pub fn sock_diag() -> Result<Self, Error> {
+        Self::open(Some(netlink::SOCK_DIAG))
     }
 
     fn open(protocol: Option<Protocol>) -> Result<Self, Error> {

@@ -519,6 +519,23 @@ pub struct ClosedPorts {
     pub listeners: Vec<std::net::SocketAddr>,
 }
 
+impl ClosedPorts {
+    /// Returns whether the container listens on `port`, but only on addresses that the proxy cannot reach.
+    pub fn has_wrong_address(&self, port: u16) -> bool {
+        self.ports.contains(&port) && self.listeners.iter().any(|it| it.port() == port)
+    }
+
+    /// Says where the container does listen instead of on `port`, and what to change.
+    pub fn explain(&self, port: u16) -> String {
+        let addresses = Vec::from_iter(self.listeners.iter().map(ToString::to_string)).join(", ");
+        match self.has_wrong_address(port) {
+            true => format!("it listens on {addresses}. Make it listen on 0.0.0.0:{port}"),
+            false if self.listeners.is_empty() => "it listens on no TCP port".to_owned(),
+            false => format!("it listens on {addresses}. Set the port of the route to the right one"),
+        }
+    }
+}
+
 impl TaskContainerStatus {
     /// Returns the container's hostname and short ID, which serve as DNS names in addition to the task name.
     /// The short ID is also the default hostname.

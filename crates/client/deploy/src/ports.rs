@@ -53,10 +53,12 @@ impl Addresses {
             routes.iter().filter(|it| is_own(it)).filter_map(|it| it.start_period_left).max().unwrap_or(0)
         };
         if left(&routes) > 0 {
-            let deadline = Instant::now() + Duration::from_secs(left(&routes));
             context.progress(format!("waiting for {name} to accept connections"));
             let mut watch = context.client.watch(ListRoutes {});
+            // A task that restarts gets a new start period, but a crash loop must not hold the command.
+            let limit = Instant::now() + 2 * Duration::from_secs(left(&routes));
             while left(&routes) > 0
+                && let deadline = limit.min(Instant::now() + Duration::from_secs(left(&routes)))
                 && let Ok(next) = timeout_at(deadline, watch.next()).await
             {
                 routes = next?;

@@ -47,6 +47,8 @@ pub(crate) enum Failure {
     /// An error message read from the container record. The original error type is not stored.
     #[error("{0}")]
     Recorded(String),
+    #[error("the reverse proxy cannot connect to port {port} of the container: {}", closed.explain(*port))]
+    WrongAddress { port: u16, closed: Box<gantry_model::task::ClosedPorts> },
     #[error("task: unhealthy container{}", quoted(": last health check output: ", .output))]
     Unhealthy { output: String },
     #[error("hook {line:?}")]

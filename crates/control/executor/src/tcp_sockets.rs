@@ -1,5 +1,8 @@
 //! Inspects a container's TCP sockets through `/proc`, without connecting to them.
 
+use gantry_linux::netlink::Socket;
+use gantry_linux::netlink::sock_diag::{Listener, tcp_listeners};
+use gantry_linux::netns::NetNs;
 use gantry_model::load::Traffic;
 use std::collections::HashSet;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -22,10 +25,21 @@ pub fn open(pid: i32, ports: &[u16]) -> Vec<u16> {
     ports.iter().filter(is_open).copied().collect()
 }
 
-/// Returns the addresses of the TCP listeners in the network namespace of `pid`, ordered by port.
-pub fn listeners(pid: i32) -> Vec<SocketAddr> {
-    let mut all = Vec::from_iter(sockets(pid).lines().filter_map(listener));
-    all.sort_by_key(|address| (address.port(), address.ip()));
+/// Returns the TCP listeners in the network namespace of `pid`, ordered by port.
+pub fn listeners(pid: i32) -> Vec<Listener> {
+    let ask_kernel = || {
+        let namespace = NetNs::of_process(pid.try_into().ok()?).ok()?;
+        tcp_listeners(&mut namespace.run(Socket::sock_diag).ok()?.ok()?).ok()
+    };
+    // `tcp_diag` is a module, which may be missing.
+    let mut all = ask_kernel().unwrap_or_else(|| {
+        sockets(pid)
+            .lines()
+            .filter_map(listener)
+            .map(|address| Listener { address, is_v6_only: false })
+            .collect()
+    });
+    all.sort_by_key(|it| (it.address.port(), it.address.ip()));
     all.dedup();
     all
 }

@@ -19,6 +19,8 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Polling interval for listening ports.
 const POLL_INTERVAL: Duration = Duration::from_millis(15);
+/// Polling interval for a listener with the wrong address.
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Controller {
     /// Returns the subset of `ports` on which the service's other local containers listen. Ignores recently
@@ -72,6 +74,28 @@ impl Controller {
         Ok(())
     }
 
+    /// Fails a task that would take over the requests of others, but listens on a route's port only at an
+    /// address that the proxy cannot reach, such as 127.0.0.1. A health check inside the container passes
+    /// then. A port that is closed altogether does not count, because the server may still be starting.
+    async fn reachable(&self) -> Result<(), TaskError> {
+        let (task, begun) = (&self.context.task, Instant::now());
+        let is_served = self.http_ingress.service(&task.service_id).is_some_and(|it| !it.tasks.is_empty());
+        // A stop-first update has no other task left. A restart must not fail for what its predecessor was
+        // allowed to run with.
+        while (is_served || task.spec_version > 1)
+            && task.restart_count == 0
+            && let Some(closed) = self.probe_routes().await
+            && let Some(&port) = closed.ports.iter().find(|port| closed.has_wrong_address(**port))
+        {
+            // Some servers listen on loopback while they initialize.
+            if begun.elapsed() > LISTEN_TIMEOUT {
+                return Err(Failure::WrongAddress { port, closed }.into());
+            }
+            tokio::time::sleep(ADDRESS_POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     /// Waits until the container is healthy. Returns at once if it has no health check.
     async fn healthy(&self, id: &ContainerId) -> Result<(), TaskError> {
         let is_decided = |view: &ContainerView| match view.state.health.as_ref().map(|health| health.status) {
@@ -101,12 +125,12 @@ impl Controller {
     pub(super) async fn serving(&self, id: &ContainerId) -> Result<(), TaskError> {
         let served = async {
             self.healthy(id).await?;
-            match self.spec() {
-                Some(spec) if self.needed()?.state.health.is_none() => {
-                    self.listening(id, &spec.ready_ports).await
-                }
-                _ => Ok(()),
+            if let Some(spec) = self.spec()
+                && self.needed()?.state.health.is_none()
+            {
+                self.listening(id, &spec.ready_ports).await?;
             }
+            self.reachable().await
         };
         let owners = owners(&self.needed()?);
         tokio::select! {

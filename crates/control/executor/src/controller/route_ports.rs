@@ -3,13 +3,14 @@
 use super::Controller;
 use crate::tcp_sockets;
 use gantry_engine::ContainerView;
+use gantry_linux::netlink::sock_diag::Listener;
 use gantry_model::container::ContainerStatus;
 use gantry_model::task::{ClosedPorts, Task};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 
-/// The longest interval between checks. Each check makes the kernel scan the sockets of the whole machine.
+/// The longest interval between checks.
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 /// The first interval while a port is closed. `gantry up` waits for it to open.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
@@ -18,24 +19,26 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_REPORTED_LISTENERS: usize = 8;
 
 impl Controller {
-    /// Reads the container's socket table, so that a working server sees no extra connections. The table does
-    /// not say whether a listener on `::` accepts IPv4, which most do.
+    /// Lists the container's listeners, so that a working server sees no extra connections.
     pub(super) async fn probe_routes(&self) -> Option<Box<ClosedPorts>> {
         let task = &self.context.task;
         let service = self.http_ingress.service(&task.service_id).filter(|it| !it.is_function)?;
         let ports = Some(service.routed_ports()).filter(|ports| !ports.is_empty() && !task.is_in_run())?;
         let view = self.view().filter(|view| view.state.status == ContainerStatus::Running)?;
         let pid = view.state.pid;
-        let mut listeners = gantry_task::spawn_blocking(move || tcp_sockets::listeners(pid)).await.ok()?;
+        let listeners = gantry_task::spawn_blocking(move || tcp_sockets::listeners(pid)).await.ok()?;
         let mut backends = service.tasks.iter().chain(service.candidate.iter().flat_map(|it| &it.tasks));
         let address = backends.find(|it| it.id == task.id).and_then(|it| it.addresses.first().copied());
         // A task is not a backend until it has been reported as running.
         let address = address.or_else(|| gateway_address(task, &view));
-        let accepts = |ip: IpAddr| Some(ip) == address || ip.is_unspecified();
+        let accepts = |Listener { address: own, is_v6_only }: &Listener| {
+            let has_family = address.is_none_or(|it| if it.is_ipv4() { !is_v6_only } else { own.is_ipv6() });
+            Some(own.ip()) == address || own.ip().is_unspecified() && has_family
+        };
         let mut closed = Vec::new();
         for port in ports {
-            let serves = |it: &SocketAddr| it.port() == port && accepts(it.ip());
-            // The table lacks the sockets of a sandboxed runtime, such as gVisor.
+            let serves = |it: &Listener| it.address.port() == port && accepts(it);
+            // The list lacks the sockets of a sandboxed runtime, such as gVisor.
             let connects = async || {
                 let Some(address) = address else { return false };
                 matches!(
@@ -47,7 +50,11 @@ impl Controller {
                 closed.push(port);
             }
         }
-        listeners.retain(|it| it.ip() != gantry_network::etc_files::RESOLVER);
+        let own =
+            listeners.iter().map(|it| it.address).filter(|it| it.ip() != gantry_network::etc_files::RESOLVER);
+        let mut listeners = Vec::from_iter(own);
+        // Those on a closed port explain the most.
+        listeners.sort_by_key(|it| !closed.contains(&it.port()));
         listeners.truncate(MAX_REPORTED_LISTENERS);
         (!closed.is_empty()).then(|| Box::new(ClosedPorts { ports: closed, listeners }))
     }

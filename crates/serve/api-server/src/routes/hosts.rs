@@ -69,7 +69,7 @@ async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec
                    closed: Option<String>| {
             let stored = state.service(&service.id).filter(|_| closed.is_none());
             let refusal = stored.and_then(|it| unreachable(&state, it, port, daemon.cluster.now()));
-            let start_period_left = refusal.as_ref().map(|it| it.start_period.as_secs());
+            let start_period_left = refusal.as_ref().map(|it| it.start_period.as_secs_f64().ceil() as u64);
             let routing = closed.or(refusal.map(|it| it.reason)).or_else(|| why_no_task(&state, service));
             // `gantry up` prints this as the reason why the route does not answer.
             let of_certificates =

@@ -122,16 +122,11 @@ fn refusal(
         if !closed.ports.contains(&port) {
             return None;
         } else if newest.is_none_or(|(other, ..)| other.running_at < task.running_at) {
-            newest = Some((task, &closed.listeners, port));
+            newest = Some((task, closed, port));
         }
     }
-    let (task, listeners, port) = newest?;
-    let addresses = Vec::from_iter(listeners.iter().map(ToString::to_string)).join(", ");
-    let cause = match listeners.iter().any(|it| it.port() == port) {
-        true => format!("it listens on {addresses}. Make it listen on 0.0.0.0:{port}"),
-        false if listeners.is_empty() => "it listens on no TCP port".to_owned(),
-        false => format!("it listens on {addresses}. Set the port of the route to the right one"),
-    };
+    let (task, closed, port) = newest?;
+    let cause = closed.explain(port);
     let check = task.spec.container_spec.as_ref().and_then(|container| container.healthcheck.as_ref());
     let of_check = check.and_then(|check| u64::try_from(check.start_period).ok()).map(Duration::from_nanos);
     let age = task.running_at.and_then(|time| Duration::try_from(now.duration_since(time.timestamp())).ok());
