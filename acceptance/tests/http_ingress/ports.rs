@@ -60,6 +60,11 @@ fn closed(nodes: &Nodes) {
     assert_eq!(events(), "1/succeeded");
     cli.ok("service abort slow_web");
     wait::until("the event", WAIT_TIMEOUT, || wait::that(events().contains("2/canceled"), events()));
+    cli.ok("compose -p slow stop");
+    // The abort has no second event for the service.
+    wait::until("the event", WAIT_TIMEOUT, || {
+        wait::that(events() == "1/succeeded\n2/canceled\n/stopped", events())
+    });
 }
 
 fn loopback(nodes: &Nodes) {

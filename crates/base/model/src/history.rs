@@ -56,6 +56,8 @@ string_enum! {
     Canceled = "canceled",
     /// The deployment or backup has succeeded.
     Succeeded = "succeeded",
+    /// Services were stopped.
+    Stopped = "stopped",
     /// Services were removed.
     Removed = "removed",
 }

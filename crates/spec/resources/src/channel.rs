@@ -137,7 +137,7 @@ impl Channel {
             EventType::Deployment => match self.deployments {
                 Deployments::None => false,
                 Deployments::Failed => event.status == EventStatus::Failed,
-                Deployments::All => event.status != EventStatus::Removed,
+                Deployments::All => !matches!(event.status, EventStatus::Stopped | EventStatus::Removed),
             },
             EventType::Backup | EventType::Node | EventType::Restart => false,
         };
@@ -179,6 +179,12 @@ impl Channel {
         let authority = rest.and_then(|rest| rest.split(['/', '?']).next()).unwrap_or_default();
         let reason = format!("expected a URL that starts with {}", schemes.join(" or "));
         require(!has_url || !authority.is_empty(), "URL", &reason)?;
+        let has_path = rest.is_some_and(|rest| !rest[authority.len()..].trim_start_matches('/').is_empty());
+        require(
+            !has_url || has_path || self.r#type != Ntfy,
+            "URL",
+            "expected a topic, as in https://HOST/TOPIC",
+        )?;
         require(!authority.contains('@'), "URL", "must not contain credentials. Store them in a secret")?;
         let has_password = has_url && has_secret && self.r#type != Telegram;
         require(self.username.is_empty() || has_password, "Username", "requires a URL and a password")?;
@@ -235,6 +241,7 @@ mod tests {
             (json!({"Type": "slack", "URL": "https://example.org/hunter2"}), "URL"),
             (json!({"Type": "ntfy", "URL": "https://me:hunter2@example.org/topic"}), "URL"),
             (json!({"Type": "webhook", "URL": "file:///hunter2"}), "URL"),
+            (json!({"Type": "ntfy", "URL": "https://example.org/"}), "URL"),
             (json!({"Type": "webhook"}), "URL"),
             (json!({"Type": "telegram", "Secret": "token"}), "To"),
             (json!({"Type": "email", "URL": "smtp://mail", "From": "a@b", "To": ["c@d\r\nBcc: e@f"]}), "To"),

@@ -36,6 +36,9 @@ pub fn between(old: &State, new: &State, now: Timestamp) -> Vec<Event> {
     events.extend(written::<GitRepository>(old, new).filter_map(|(before, it)| failed_commit(before, it)));
     events.extend(written::<BackupConfig>(old, new).filter_map(|(before, it)| state_backup(before, it)));
     events.extend(written::<Release>(old, new).filter_map(|(before, it)| staged_release(new, before?, it)));
+    let gone =
+        new.resources().changes(old.resources(), Release::KIND).into_iter().filter(|it| it.now.is_none());
+    events.extend(gone.filter_map(|it| abandoned_release(it.before?.typed().ok()?, now)));
     // A removal gets the present time, at which its team's name may belong to a new team.
     let has_same_team = |service: &Service| {
         let name = team_of(&service.spec.labels);
@@ -46,7 +49,8 @@ pub fn between(old: &State, new: &State, now: Timestamp) -> Vec<Event> {
         let before: Option<&Service> = before.map(|it| &**it);
         match after {
             Some(service) => {
-                events.extend(update(new, before, service));
+                events
+                    .extend(update(new, before, service).filter(|it| !is_part_of_release(new, service, it)));
                 events.extend([BACKUP, RESTORE].into_iter().filter_map(|name| plan(before, service, name)));
             }
             None => removed.extend(before.filter(|it| !is_transient(&it.spec) && has_same_team(it))),
@@ -127,6 +131,25 @@ pub fn deployments(
     new.filter_map(|it| deployment(state, application, it)).collect()
 }
 
+/// Returns whether an update has promoted or aborted a staged release, which has an event of its own.
+fn is_part_of_release(state: &State, service: &Service, update: &Event) -> bool {
+    let last = service.spec.labels.get(LABEL_STACK).and_then(|name| application::releases(state, name).pop());
+    last.is_some_and(|it| {
+        it.status.staged_services.contains(service_key(&service.spec))
+            || it.metadata.updated_at.is_some_and(|time| update.time <= time.timestamp())
+    })
+}
+
+/// Returns an event for a release that was removed with its application while it was staged.
+fn abandoned_release(release: Typed<'_, Release>, now: Timestamp) -> Option<Event> {
+    let Typed { metadata, spec, status, .. } = release;
+    let name = metadata.labels.get(LABEL_STACK).filter(|_| status.state == ReleaseState::Staged)?;
+    let message = format!("Release {} of {name} was removed before its promotion.", spec.number);
+    let period = (metadata.created_at?.timestamp(), now);
+    let event = event(EventType::Deployment, EventStatus::Canceled, name, period, message);
+    Some(Event { release: Some(spec.number), ..event }.owned_by(&metadata.labels))
+}
+
 /// Returns the deployment of a release whose blue-green or canary updates have just ended.
 fn staged_release(state: &State, before: Typed<'_, Release>, release: Typed<'_, Release>) -> Option<Event> {
     let has_ended = before.status.state == ReleaseState::Staged && release.status.state.is_final();
@@ -165,7 +188,7 @@ fn deployment(
             (EventStatus::Canceled, format!("{subject} was aborted before its promotion."))
         }
         OperationState::Succeeded if !stopped.is_empty() => (
-            EventStatus::Succeeded,
+            EventStatus::Stopped,
             format!("These services of {name} were stopped by {user}: {}.", stopped.join(", ")),
         ),
         OperationState::Succeeded if !changed.is_empty() => {

@@ -8,7 +8,7 @@ import type { TimelineEvent } from "../schema";
 import { Card, List, Page, State, Trouble, usePolled } from "../ui";
 import { dateTime, many } from "../words";
 
-const MOODS = { firing: "bad", failed: "bad", resolved: "good", succeeded: "good", canceled: "off", removed: "off" } as const;
+const MOODS = { firing: "bad", failed: "bad", resolved: "good", succeeded: "good", canceled: "off", stopped: "off", removed: "off" } as const;
 const RANGES = [["720h", "Last 30 days"], ["168h", "Last 7 days"], ["24h", "Last 24 hours"]];
 
 function duration({ Time, EndedAt }: TimelineEvent): string {
