@@ -136,9 +136,9 @@ async fn step(node: &Node, wanted: Option<NodeRole>, timers: &mut Timers) -> Res
         it.node_id == settings.node_id && (!settings.is_detected || it.addr == settings.advertise)
     };
     let listed = node.shared.calls.managers().iter().any(is_own);
-    // A manager without a log may still be listed from a previous membership.
+    // The list includes learners, and a manager without a log may be listed from a previous membership.
     if let Some(manager) = node.manager()
-        && (!listed || manager.store.embedded().is_some_and(|raft| raft.rejoin_guard().is_waiting()))
+        && (!listed || manager.store.embedded().is_some_and(|raft| raft.is_joining()))
         && wanted != Some(NodeRole::Worker)
     {
         node.join_raft(&manager).await?;

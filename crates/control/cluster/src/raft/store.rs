@@ -89,6 +89,16 @@ impl Embedded {
         &self.rejoin_guard
     }
 
+    /// Returns whether this node has yet to become a voter. Adding one takes three log entries, and a leader
+    /// that fails between them leaves the change unfinished. Raft does not resume it, so the node asks again.
+    pub fn is_joining(&self) -> bool {
+        self.rejoin_guard.is_waiting() || !self.is_full_voter(&self.id)
+    }
+
+    fn is_full_voter(&self, id: &NodeId) -> bool {
+        self.metrics(|metrics| is_full_voter(metrics.membership_config.membership(), id))
+    }
+
     /// Returns the openraft handle, for serving RPCs from other managers.
     pub fn raft(&self) -> &Raft {
         &self.raft
@@ -248,7 +258,7 @@ impl Backend for Embedded {
             // The node lost its log, so its old votes and the leader's replication progress for it are
             // invalid.
             self.remove_member(&id).await?;
-        } else if let Some(known) = known.filter(|_| self.voters().contains(&id)) {
+        } else if let Some(known) = known.filter(|_| self.is_full_voter(&id)) {
             if known.addr == member.addr {
                 return Ok(());
             }
@@ -308,6 +318,11 @@ impl Backend for Embedded {
             tracing::warn!(%error, "Raft did not stop cleanly");
         }
     }
+}
+
+/// Returns whether `id` is a voter, and in both configurations if the membership is a joint one.
+fn is_full_voter(membership: &openraft::Membership<NodeId, Member>, id: &NodeId) -> bool {
+    membership.get_node(id).is_some() && membership.get_joint_config().iter().all(|it| it.contains(id))
 }
 
 /// Compacts the Raft log whenever the log exceeds its size limit in bytes. Limiting only the number of
@@ -370,5 +385,25 @@ fn raft_config(timing: &Timing) -> openraft::Config {
         // it has, and `rejoin_guard` keeps it from voting or campaigning.
         allow_log_reversion: Some(true),
         ..openraft::Config::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manager_is_joining_until_the_last_step_of_the_membership_change() {
+        let [old, new] = [1, 2].map(|byte| NodeId::from_random([byte; 17]));
+        let (before, after) = (BTreeSet::from([old.clone()]), BTreeSet::from([old.clone(), new.clone()]));
+        let voters = |configs: &[&BTreeSet<NodeId>]| {
+            let configs = configs.iter().copied().cloned().collect();
+            let membership = openraft::Membership::new_with_defaults(configs, after.clone());
+            [&old, &new].map(|id| is_full_voter(&membership, id))
+        };
+        assert_eq!(voters(&[&before]), [true, false], "a learner");
+        assert_eq!(voters(&[&before, &after]), [true, false], "joint consensus");
+        assert_eq!(voters(&[&after]), [true, true]);
+        assert!(!is_full_voter(&openraft::Membership::default(), &new), "an empty log");
     }
 }
