@@ -209,6 +209,10 @@ fn demo(args: &[String]) -> Outcome {
     let built = build::all(build::Profile::Dev)?;
     let mut command = Command::new(built.directory.join("gantry-demo"));
     built.export(&mut command);
+    if std::env::var_os("GANTRY_BEFORE").is_some() {
+        // Each of the two daemons then uses the runtime beside it.
+        command.env_remove("GANTRY_RUNTIME");
+    }
     run(command.args(args))
 }
 

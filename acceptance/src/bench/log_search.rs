@@ -1,7 +1,9 @@
 //! Compares a search in 2 GB of logs with `service logs | grep` on the `gantry` at `GANTRY_BEFORE`, and with
 //! `zgrep` on the same files.
 
+use super::memory::processes_with;
 use super::previous_build::sides;
+use super::syslog::cpu_ms;
 use super::{median_ms, table, timed};
 use crate::nodes::{IMAGE, Nodes, gantry};
 use crate::wait;
@@ -17,7 +19,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
 /// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let sides = sides()?;
-    let files = sides.each_ref().map(write_logs);
+    let [(_, cpu_before), (files, cpu_now)] = sides.each_ref().map(write_logs);
+    println!(
+        "CPU time to write the logs: {cpu_before} ms before, {cpu_now} ms now ({:.2})",
+        cpu_now / cpu_before
+    );
     let [before, now] = &sides;
     let old = std::env::var("GANTRY_BEFORE").map_err(|error| error.to_string())?;
     let logs = |program: &str, nodes: &Nodes| {
@@ -30,7 +36,7 @@ pub fn run() -> Result<(), String> {
     };
     let (since, until) = (time(LINES / 2), time(LINES / 2 + LINES / 100));
     let period = format!("--since {} --until {}", since.trim(), until.trim());
-    let paths = Vec::from_iter(files[1].iter().map(|path| format!("{}*", path.display()))).join(" ");
+    let paths = Vec::from_iter(files.iter().map(|path| format!("{}*", path.display()))).join(" ");
     let cases = [
         ("service logs --grep", now, format!("{search} --grep needle talk"), TASKS),
         ("service logs | grep, before", before, format!("{} talk | grep needle", logs(&old, before)), TASKS),
@@ -56,28 +62,34 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// Has a service write the logs, waits until they are compressed, and returns their paths.
-fn write_logs(nodes: &Nodes) -> Vec<PathBuf> {
+/// Has a service write the logs, and waits until they are compressed. Returns their paths, and the CPU time
+/// of the daemon and the monitors in milliseconds.
+fn write_logs(nodes: &Nodes) -> (Vec<PathBuf>, f64) {
     nodes.import_quick_to_stop(1);
     let line = r#"GET /api/orders/%d?page=%d HTTP/1.1 status=200 bytes=%d duration=%.3fms request=%d agent=Mozilla/5.0 (X11; Linux x86_64)\n"#;
     let script = format!(
         r#"until [ -e /go ]; do sleep 0.1; done; awk 'BEGIN {{ for (i = 0; i < {LINES}; i++) printf "{line}", rand() * 1e6, rand() * 50, rand() * 1e5, rand() * 900, i }}'; echo needle; exec sleep 100000"#
     );
     let create = format!("service create --no-resolve-image --replicas {TASKS} --name talk {IMAGE} sh -c");
-    nodes.cli(1).ok_args(&create.split(' ').chain([script.as_str()]).collect::<Vec<_>>());
     let docker = nodes.docker(1);
+    docker.ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));
+    docker.ok_args(&create.split(' ').chain([script.as_str()]).collect::<Vec<_>>());
     let ids = docker.ok("ps -q");
+    let path = |id: &str| PathBuf::from(docker.inspect(id)["LogPath"].as_str().unwrap_or_default());
+    let paths = Vec::from_iter(ids.lines().map(path));
+    let processes = processes_with(&format!("gantry-playground/{}/", nodes.playground().name));
+    assert!(processes.len() > TASKS, "expected the daemon and the monitors: {processes:?}");
+    let used = cpu_ms(&processes);
     // The tasks write at the same time, as those of a real service do.
     std::thread::scope(|scope| {
         ids.lines().for_each(|id| drop(scope.spawn(move || docker.ok(&format!("exec {id} touch /go")))))
     });
-    let path = |id: &str| {
-        let path = PathBuf::from(docker.inspect(id)["LogPath"].as_str().unwrap_or_default());
+    for path in &paths {
+        // The files are read directly, because `docker logs` would add to the daemon's CPU time.
         wait::until("the log is complete and compressed", WRITE_TIMEOUT, || {
-            let is_complete = docker.ok(&format!("logs --tail 1 {id}")) == "needle";
-            wait::that(is_complete && !path.with_added_extension("1").exists(), id)
+            let is_complete = nodes.sh(1, &format!("tail -n 1 {}", path.display())).contains("needle");
+            wait::that(is_complete && !path.with_added_extension("1").exists(), path.display().to_string())
         });
-        path
-    };
-    ids.lines().map(path).collect()
+    }
+    (paths, cpu_ms(&processes) - used)
 }

@@ -112,7 +112,7 @@ fn measure(
 }
 
 /// Returns user plus system time in milliseconds, from proc_pid_stat(5) fields 14 and 15 (10 ms ticks).
-fn cpu_ms(processes: &[u32]) -> f64 {
+pub(super) fn cpu_ms(processes: &[u32]) -> f64 {
     let of = |pid: &u32| {
         let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let fields = text.rsplit(") ").next().unwrap_or_default().split(' ');
