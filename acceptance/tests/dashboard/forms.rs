@@ -257,11 +257,14 @@ fn private_images(nodes: &Nodes) {
     let (docker, image) = (nodes.docker(1), registry.image("private/app:1"));
     let login = format!("login -u anna --password-stdin {}", registry.host);
     assert_eq!(docker.with_input(&login, PASSWORD.as_bytes()).code, 0);
+    let bob = limited_user(nodes);
     // Afterward the node has the same images as before, so only a pull finds the new version.
     let publish = |version: &str| {
         let old = docker.try_run(["image", "inspect", "--format={{.Id}}", &image]).out;
-        let container = docker.ok("create sample:1");
-        let new = docker.ok_args(&["commit", "-c", &format!("ENV VERSION={version}"), &container, &image]);
+        // An image that is built here keeps its team in any registry.
+        let container = bob.ok("create sample:1");
+        let new = bob.ok_args(&["commit", "-c", &format!("ENV VERSION={version}"), &container, &image]);
+        bob.ok(&format!("rm {container}"));
         docker.ok(&format!("push {image}"));
         docker.ok(&format!("rmi --force {new}"));
         if !old.trim().is_empty() {
@@ -275,7 +278,6 @@ fn private_images(nodes: &Nodes) {
             wait::that(found.trim() == version, found)
         });
     };
-    let bob = limited_user(nodes);
     let variables = [("REGISTRY", registry.host.clone()), ("IMAGE", image.clone())];
     for (case, version) in [("credentials", "1"), ("redeploy", "2"), ("restartWithPull", "3")] {
         publish(version);
