@@ -134,11 +134,16 @@ fn reads(nodes: &Nodes) {
     let stopping = nodes.cli(1).ok("ps -q --filter name=old.1");
     nodes.cli(1).call("POST", "gantry/applications/old/down", &json!({})).expect("start a removal");
     let removals = nodes.cli(1).get("gantry/resources/removal").expect("the removals");
-    let removal = format!(
+    let pages = nodes.cli(1).get("gantry/resources/history-page").expect("the history");
+    let generated = format!(
         "[[operations]]
+        include-operation-id = 'InspectHistoryPageResource'
+        parameters = {{ 'path.name' = {} }}
+
+        [[operations]]
         include-operation-id = ['InspectRemoval', 'InspectRemovalResource']
         parameters = {{ 'path.name' = {} }}",
-        removals[0]["Metadata"]["Name"]
+        pages[0]["Metadata"]["Name"], removals[0]["Metadata"]["Name"]
     );
     let parameters = r#"
         [parameters]
@@ -185,7 +190,7 @@ fn reads(nodes: &Nodes) {
         parameters = { name = "services%2Fdb" }
     "#;
     let flags = ["--include-method=GET", "--mode=positive"];
-    let succeeded = schemathesis(nodes, &format!("{parameters}{removal}"), &flags);
+    let succeeded = schemathesis(nodes, &format!("{parameters}{generated}"), &flags);
     nodes.cli(1).ok(&format!("kill {stopping}"));
 
     // An error matches the document too, so it says nothing about the schema of a successful response.
@@ -196,9 +201,11 @@ fn reads(nodes: &Nodes) {
         let is_seen = succeeded.iter().any(|called| is_instance(called, path));
         (item["get"]["tags"][0] != "internal" && !is_seen).then_some(id)
     });
-    // These need an OpenID Connect provider, an ACME server, a reboot, a lost server, a second node and a
-    // scheduler. Their schemas are also those of lists.
     let expected = [
+        // Schemathesis takes a stream of JSON values for one malformed value.
+        "SearchLogs",
+        // These need an OpenID Connect provider, an ACME server, a reboot, a lost server, a second node and a
+        // scheduler. Their schemas are also those of lists.
         "InspectProvider",
         "InspectCertificateResource",
         "InspectNodeRolloutResource",
