@@ -87,7 +87,13 @@ impl Plain {
     fn start(directory: &std::path::Path) -> Self {
         let mut command = Command::new("unshare");
         command.args(["--net", "--ipc", "--pid", "--mount-proc", "--kill-child", "sh", PLAIN_PATRONI]);
-        Self(ChildGuard(vec![command.current_dir(directory).spawn().expect("start Patroni")]))
+        let child = ChildGuard(vec![command.current_dir(directory).spawn().expect("start Patroni")]);
+        // A command that entered the PID namespace first would be its init process, and would end it.
+        let children = format!("/proc/{0}/task/{0}/children", child.0[0].id());
+        wait::until("the namespace has its init process", RECOVERY_TIMEOUT, || {
+            wait::that(std::fs::read(&children).is_ok_and(|it| !it.is_empty()), &children)
+        });
+        Self(child)
     }
 
     fn enter(&self) -> Command {
