@@ -209,10 +209,6 @@ fn demo(args: &[String]) -> Outcome {
     let built = build::all(build::Profile::Dev)?;
     let mut command = Command::new(built.directory.join("gantry-demo"));
     built.export(&mut command);
-    if std::env::var_os("GANTRY_BEFORE").is_some() {
-        // Each of the two daemons then uses the runtime beside it.
-        command.env_remove("GANTRY_RUNTIME");
-    }
     run(command.args(args))
 }
 
@@ -253,5 +249,9 @@ fn bench_system(args: &[String]) -> Outcome {
     let built = build::all(build::Profile::Release)?;
     let mut command = Command::new(built.directory.join("gantry-bench"));
     built.export(&mut command);
+    if std::env::var_os("GANTRY_BEFORE").is_some() {
+        // Each of the two daemons then uses the runtime beside it.
+        command.env_remove("GANTRY_RUNTIME");
+    }
     run(command.args(args))
 }
