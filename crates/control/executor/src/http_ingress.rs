@@ -9,18 +9,19 @@ use gantry_router::protocol::{Challenge, NodeConfig};
 use std::sync::Arc;
 
 /// Updates the services, their configuration, certificates and ACME challenges.
-pub fn learn(wanted: &mut DesiredRouterState, door: HttpIngressUpdate) {
+pub fn learn(ingress: &HttpIngress, update: HttpIngressUpdate) {
     let text = |data: &DataSpec| String::from_utf8(data.content()?).ok();
     let challenge = |config: &Config| {
         let label = |name: &str| config.spec.labels.get(name).cloned();
         let answer = text(&config.spec)?;
         Some(Challenge { host: label(CHALLENGE_HOST_LABEL)?, token: label(CHALLENGE_LABEL)?, answer })
     };
-    wanted.is_known = true;
-    wanted.services = door.services.into_iter().map(|service| (service.id.clone(), service)).collect();
-    (wanted.config, wanted.host_ports) = (door.config, door.host_ports);
-    wanted.certificates = door.certificates.iter().filter_map(|secret| text(&secret.spec)).collect();
-    wanted.challenges = door.challenges.iter().filter_map(|config| challenge(config)).collect();
+    ingress.learn_services(update.services, |wanted| {
+        wanted.is_known = true;
+        (wanted.config, wanted.host_ports) = (update.config, update.host_ports);
+        wanted.certificates = update.certificates.iter().filter_map(|secret| text(&secret.spec)).collect();
+        wanted.challenges = update.challenges.iter().filter_map(|config| challenge(config)).collect();
+    });
 }
 
 /// Closes the reverse proxy's listener on a port that a service publishes, before the service binds it.

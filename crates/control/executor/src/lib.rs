@@ -238,8 +238,8 @@ impl Executor for NodeExecutor {
         self.networks.learn_overlay(overlay);
     }
 
-    async fn learn_http_ingress(&self, door: HttpIngressUpdate) {
-        self.http_ingress.learn(|wanted| http_ingress::learn(wanted, door));
+    async fn learn_http_ingress(&self, update: HttpIngressUpdate) {
+        http_ingress::learn(&self.http_ingress, update);
         http_ingress::release_ports(&self.http_ingress).await;
     }
 

@@ -4,6 +4,7 @@ use crate::backend::{ServiceMap, Target};
 use crate::dial;
 use crate::forwarded::{self, RoutedHost};
 use crate::headers;
+use crate::headers::header_value;
 use crate::http2::BoxError;
 use crate::local_response::LocalResponse;
 use bytes::Bytes;
@@ -209,10 +210,13 @@ impl ForwardAuth {
         if let Some(RoutedHost(host)) = head.extensions.get() {
             headers.insert(forwarded::HOST, host.clone());
         }
-        let value = |text: &str| HeaderValue::from_bytes(text.as_bytes());
-        headers.insert(FORWARDED_METHOD, value(head.method.as_str())?);
-        headers.insert(FORWARDED_URI, value(head.uri.path_and_query().map_or("/", |path| path.as_str()))?);
-        headers.insert(HOST, value(self.address.authority().map_or("", |authority| authority.as_str()))?);
+        headers.insert(FORWARDED_METHOD, header_value(head.method.as_str())?);
+        headers.insert(
+            FORWARDED_URI,
+            header_value(head.uri.path_and_query().map_or("/", |path| path.as_str()))?,
+        );
+        headers
+            .insert(HOST, header_value(self.address.authority().map_or("", |authority| authority.as_str()))?);
         let path = self.address.path_and_query().map_or("/", |path| path.as_str());
         let mut question = Request::new(Empty::new());
         *question.uri_mut() = path.parse().map_err(|_| RequestError::Path(path.to_owned()))?;

@@ -5,7 +5,7 @@ use crate::header_alias;
 use crate::protocol::EntryPoint;
 use http::header::{
     AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue,
-    SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE,
+    InvalidHeaderValue, SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE,
 };
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
@@ -22,6 +22,11 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+
+/// Converts text to a header value. `HeaderValue::from_str` rejects UTF-8, which Traefik sends as it is.
+pub(crate) fn header_value(text: &str) -> Result<HeaderValue, InvalidHeaderValue> {
+    HeaderValue::from_bytes(text.as_bytes())
+}
 
 /// A client, with its IP address preformatted as a header value.
 #[derive(Debug)]

@@ -162,14 +162,22 @@ impl HttpIngress {
 
     /// Modifies the desired state. Call [`HttpIngress::follow`] to apply it.
     pub fn learn(&self, change: impl FnOnce(&mut DesiredRouterState)) {
+        change(&mut self.wanted.lock());
+    }
+
+    /// Replaces the services of the desired state. `change` modifies the rest under the same lock.
+    pub fn learn_services(
+        &self,
+        services: Vec<Shared<HttpIngressService>>,
+        change: impl FnOnce(&mut DesiredRouterState),
+    ) {
         let mut wanted = self.wanted.lock();
-        let before = wanted.services.clone();
-        change(&mut wanted);
-        let has_new_ports = wanted.services.iter().any(|(id, service)| {
-            before
-                .get(id)
-                .is_none_or(|old| !old.is_same(service) && old.routed_ports() != service.routed_ports())
+        let has_new_ports = services.iter().any(|service| {
+            let old = wanted.services.get(&service.id);
+            old.is_none_or(|old| !old.is_same(service) && old.routed_ports() != service.routed_ports())
         });
+        wanted.services = services.into_iter().map(|service| (service.id.clone(), service)).collect();
+        change(&mut wanted);
         drop(wanted);
         if has_new_ports {
             self.port_changes.send_replace(());

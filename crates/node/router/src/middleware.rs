@@ -5,6 +5,7 @@ use crate::backend::Service;
 use crate::cors::Cors;
 use crate::forward_auth::ForwardAuth;
 use crate::header_alias::{self, is_alias};
+use crate::headers::header_value;
 use crate::local_response::LocalResponse;
 use crate::rate::{RateLimit, RateLimiter};
 use gantry_model::id::ServiceId;
@@ -179,7 +180,7 @@ impl Middleware {
                 };
                 if let Some(name) = &users.header {
                     head.headers.remove(name);
-                    let user = HeaderValue::from_bytes(user.as_bytes()).ok();
+                    let user = header_value(&user).ok();
                     user.map(|user| head.headers.insert(name, user));
                 }
                 if users.is_hidden {
@@ -257,7 +258,7 @@ impl Middleware {
 
 /// Sets `X-Forwarded-Prefix`, which applications need to generate correct links.
 fn record_prefix(headers: &mut HeaderMap, prefix: &str) {
-    if let Ok(value) = HeaderValue::from_bytes(prefix.as_bytes()) {
+    if let Ok(value) = header_value(prefix) {
         headers.insert(HeaderName::from_static("x-forwarded-prefix"), value);
     }
 }

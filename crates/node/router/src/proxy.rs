@@ -9,6 +9,7 @@ use crate::backend_tls::TlsError;
 use crate::client::Client;
 use crate::expect::{self, Expectation};
 use crate::forwarded::Forwarded;
+use crate::headers::header_value;
 use crate::headers::{self, Origin};
 use crate::http2::{BoxError, Http2Body, IncomingBody, InterimSender, send_body};
 use crate::limits::WRITE_TIMEOUT;
@@ -281,7 +282,7 @@ impl ProxyRequest {
         if let Some((name, seat)) = share.target.sticky.as_deref().zip(new_seat) {
             let secure = if self.client.entry_point == EntryPoint::Secure { "; Secure" } else { "" };
             let cookie = format!("{name}={seat}; Path=/; HttpOnly; SameSite=Lax{secure}");
-            if let Ok(cookie) = HeaderValue::from_bytes(cookie.as_bytes()) {
+            if let Ok(cookie) = header_value(&cookie) {
                 response.headers_mut().append(SET_COOKIE, cookie);
             }
         }

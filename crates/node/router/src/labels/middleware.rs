@@ -5,6 +5,7 @@ use super::tree::Tree;
 use crate::auth::Users;
 use crate::cors::{Cors, PREFLIGHT};
 use crate::forward_auth::ForwardAuth;
+use crate::headers::header_value;
 use crate::middleware::{HeaderChanges, Middleware, Redirect};
 use crate::rate::RateLimit;
 use crate::rule;
@@ -236,10 +237,7 @@ fn shared(tree: &Tree) -> Result<HeaderChanges, LabelError> {
 fn headers(tree: &Tree) -> Result<HeaderChanges, LabelError> {
     let mut change = shared(tree)?;
     let name = |text: &str| text.parse::<HeaderName>().map_err(|_| LabelError::value(text, "header name"));
-    // `from_str` rejects UTF-8, which Traefik sends as it is.
-    let value = |text: &str| {
-        HeaderValue::from_bytes(text.as_bytes()).map_err(|_| LabelError::value(text, "header value"))
-    };
+    let value = |text: &str| header_value(text).map_err(|_| LabelError::value(text, "header value"));
     // An empty value removes the header.
     let pair = |key: &str, text: &str| {
         Ok::<_, LabelError>((name(key)?, (!text.is_empty()).then(|| value(text)).transpose()?))
