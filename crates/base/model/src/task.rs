@@ -206,6 +206,9 @@ pub struct Task {
     /// service changes.
     #[serde(rename = "GantryRestartCount", skip_serializing_if = "is_zero")]
     pub restart_count: u32,
+    /// Whether this is the first task of its `spec_version` in a slot that has run another.
+    #[serde(rename = "GantryIsUpdate", skip_serializing_if = "is_zero")]
+    pub is_update: bool,
     /// Whether another task has already run the init containers that run once per service. Set by the
     /// scheduler.
     #[serde(rename = "GantryServiceInitialized", skip_serializing_if = "is_zero")]
@@ -605,6 +608,7 @@ impl Keyed for Task {
             volumes: _,
             cluster_volumes: _,
             restart_count: _,
+            is_update: _,
             service_initialized: _,
             first_start: _,
             inherited_sandbox: _,

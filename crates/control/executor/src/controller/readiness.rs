@@ -82,7 +82,7 @@ impl Controller {
         let is_served = self.http_ingress.service(&task.service_id).is_some_and(|it| !it.tasks.is_empty());
         // A stop-first update has no other task left. A restart must not fail for what its predecessor was
         // allowed to run with.
-        while (is_served || task.spec_version > 1)
+        while (is_served || task.is_update)
             && task.restart_count == 0
             && let Some(closed) = self.probe_routes().await
             && let Some(&port) = closed.ports.iter().find(|port| closed.has_wrong_address(**port))

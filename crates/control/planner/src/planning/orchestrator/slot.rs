@@ -181,6 +181,7 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
         desired_state,
         start_after,
         restart_count: slot.map_or(0, |slot| restart::restart_count(service, slot)),
+        is_update: is_first && slot.is_some_and(|slot| !slot.tasks().is_empty()),
         first_start: first_start(service, slot),
         inherited_container: slot.and_then(|slot| container::inherited(draft, service, slot.tasks())),
         trace: if is_first { service.trace.clone() } else { String::new() },
