@@ -292,10 +292,10 @@ struct CertificateOrder<'d> {
     records: Vec<ChallengeRecord>,
 }
 
-/// Returns a new private key in PEM format, and a request for its certificate. The key is on P-256, because
-/// the ACME client's default, P-384, makes each TLS handshake of the reverse proxy much slower.
+/// Returns a new private key in PEM format, and a request for its certificate. The ACME client would
+/// choose a slower curve.
 fn signing_request(host: &str) -> Result<(String, rcgen::CertificateSigningRequest), rcgen::Error> {
-    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let key = gantry_cluster::identity::ca::generate_key()?;
     let mut params = rcgen::CertificateParams::new([host.to_owned()])?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     Ok((key.serialize_pem(), params.serialize_request(&key)?))

@@ -42,7 +42,11 @@ pub fn certificate_lifetime(record: &ClusterRecord) -> Duration {
 }
 
 /// Generates a P-256 key, as Docker does. rcgen's default is P-384, which makes handshakes much slower.
-fn generate_key() -> Result<KeyPair, rcgen::Error> {
+///
+/// # Errors
+///
+/// Fails if the system provides no random numbers.
+pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
