@@ -176,10 +176,11 @@ impl Channel {
         // The messages do not quote the URL, because it may contain a password.
         let schemes = if self.r#type == Email { ["smtp://", "smtps://"] } else { ["https://", "http://"] };
         let rest = schemes.iter().find_map(|scheme| self.url.strip_prefix(scheme));
-        let authority = rest.and_then(|rest| rest.split(['/', '?']).next()).unwrap_or_default();
+        let before_query = rest.and_then(|rest| rest.split(['?', '#']).next()).unwrap_or_default();
+        let (authority, path) = before_query.split_once('/').unwrap_or((before_query, ""));
         let reason = format!("expected a URL that starts with {}", schemes.join(" or "));
         require(!has_url || !authority.is_empty(), "URL", &reason)?;
-        let has_path = rest.is_some_and(|rest| !rest[authority.len()..].trim_start_matches('/').is_empty());
+        let has_path = !path.trim_start_matches('/').is_empty();
         require(
             !has_url || has_path || self.r#type != Ntfy,
             "URL",
@@ -242,6 +243,7 @@ mod tests {
             (json!({"Type": "ntfy", "URL": "https://me:hunter2@example.org/topic"}), "URL"),
             (json!({"Type": "webhook", "URL": "file:///hunter2"}), "URL"),
             (json!({"Type": "ntfy", "URL": "https://example.org/"}), "URL"),
+            (json!({"Type": "ntfy", "URL": "https://example.org/?auth=hunter2"}), "URL"),
             (json!({"Type": "webhook"}), "URL"),
             (json!({"Type": "telegram", "Secret": "token"}), "To"),
             (json!({"Type": "email", "URL": "smtp://mail", "From": "a@b", "To": ["c@d\r\nBcc: e@f"]}), "To"),
