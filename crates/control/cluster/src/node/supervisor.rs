@@ -141,7 +141,12 @@ async fn step(node: &Node, wanted: Option<NodeRole>, timers: &mut Timers) -> Res
         && (!listed || manager.store.embedded().is_some_and(|raft| raft.is_joining()))
         && wanted != Some(NodeRole::Worker)
     {
-        node.join_raft(&manager).await?;
+        // The first manager of a new cluster leads before the store has its node.
+        let is_empty = manager.store.read().cluster().is_none();
+        match node.join_raft(&manager).await {
+            Err(_) if is_empty && manager.store.leads() => {}
+            joined => joined?,
+        }
     }
     remember(node).await
 }
