@@ -299,12 +299,16 @@ impl Manager {
         let known = self.read_client.lock().clone().filter(|(other, _)| is_read && *other == leader);
         let mut client =
             known.map_or_else(|| self.control_of(&leader), |(_, it)| Ok(it)).map_err(ForwardError::Final)?;
+        if is_read {
+            // Concurrent reads must not each begin a handshake.
+            *self.read_client.lock() = Some((leader, client.clone()));
+        }
         let data = serde_json::to_vec(request)
             .map_err(|e| ForwardError::Final(Error::from_cause("forward the request", &e)))?;
         let limit = request.timeout(self.timing.write_timeout);
         let answer = tokio::time::timeout(limit, client.execute(proto::Payload { data })).await;
-        if is_read {
-            *self.read_client.lock() = matches!(answer, Ok(Ok(_))).then_some((leader, client));
+        if is_read && !matches!(answer, Ok(Ok(_))) {
+            *self.read_client.lock() = None;
         }
         match answer {
             Ok(Ok(reply)) => crate::json::from_slice(&reply.into_inner().data)

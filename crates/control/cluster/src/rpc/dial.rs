@@ -11,12 +11,15 @@ use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
 /// Connection timeout, kept short so that a restored network path is detected within two seconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of the TLS handshake, which an overloaded peer or caller needs CPU time for.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between new connection attempts. Starting a new attempt is faster than waiting for the kernel,
 /// which retransmits a lost SYN only after 1, 3 and 7 seconds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -133,7 +136,6 @@ fn target(place: &ManagerAddr, callee: &Callee) -> io::Result<(Endpoint, ServerN
     let addr = if let ManagerAddr::Network(addr) = place { addr } else { "localhost" };
     let endpoint = Endpoint::from_shared(format!("http://{addr}"))
         .map_err(|e| invalid(format!("invalid address {addr}: {e}")))?
-        .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE_TIMEOUT)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
@@ -147,12 +149,15 @@ async fn connect(
     name: ServerName<'static>,
     config: Arc<ClientConfig>,
 ) -> io::Result<TlsStream<Stream>> {
-    let stream = reach(place)
+    // Unlike the endpoint's own timeout, these count as connection errors, after which a write can be
+    // retried.
+    let stream = timeout(CONNECT_TIMEOUT, reach(place))
         .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .map_err(|e| io::Error::new(e.kind(), format!("failed to connect to {place}: {e}")))?;
-    TlsConnector::from(config)
-        .connect(name, stream)
+    timeout(HANDSHAKE_TIMEOUT, TlsConnector::from(config).connect(name, stream))
         .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .map_err(|e| io::Error::new(e.kind(), format!("TLS handshake with {place} failed: {e}")))
 }
 
