@@ -42,7 +42,7 @@ pub fn traces(bench: &Fixture) {
     bench.nodes.import_quick_to_stop(2);
     let place = format!("--constraint node.hostname=={}", bench.nodes.hostname(2));
     docker.ok(&format!(
-        "service create -d --no-resolve-image --name traced --env PASSWORD=hunter2 {place} sample:1"
+        "service create -q --no-resolve-image --name traced --env PASSWORD=hunter2 {place} sample:1"
     ));
     docker.ok("service update --quiet --env-add COLOUR=red traced");
     let pairs = [
