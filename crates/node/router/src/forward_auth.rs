@@ -9,7 +9,7 @@ use crate::http2::BoxError;
 use crate::local_response::LocalResponse;
 use bytes::Bytes;
 use gantry_model::http_ingress::HttpIngressService;
-use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
+use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, InvalidHeaderValue};
 use http::request::Parts;
 use http::{Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Empty, Limited};
