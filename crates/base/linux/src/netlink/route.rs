@@ -1,6 +1,7 @@
 //! Routes and routing rules.
 
 use super::{CREATE, EXCL, Error, Message, REPLACE, Socket, attributes, family, ip_bytes, read_ip, read_u32};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 const RTM_NEWROUTE: u16 = 24;
@@ -18,8 +19,11 @@ const RTA_PREFSRC: u16 = 7;
 const RTA_TABLE: u16 = 15;
 const RTNH_F_ONLINK: u32 = 4;
 const RTPROT_BOOT: u8 = 3;
+/// Marks the routes of [`Socket::set_unreachable`]. No routing daemon in `linux/rtnetlink.h` has this number.
+const RTPROT_GANTRY: u8 = 71;
 const RTN_UNICAST: u8 = 1;
 const RTN_LOCAL: u8 = 2;
+const RTN_UNREACHABLE: u8 = 7;
 const SCOPE_LINK: u8 = 253;
 const SCOPE_HOST: u8 = 254;
 
@@ -230,6 +234,36 @@ impl Socket {
             }
         })?;
         Ok(all)
+    }
+
+    /// Gives each of `addresses` an `unreachable` route, and deletes the other routes that an earlier call
+    /// has added.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the routes cannot be listed or changed.
+    pub fn set_unreachable(&mut self, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        let mut list = Message::new(RTM_GETROUTE, 0, "list routes");
+        list.put(&[0; 12]);
+        let mut present = BTreeSet::new();
+        self.dump(list, |_, payload| {
+            if let Some((header, rest)) = payload.split_at_checked(12)
+                && (header[5], header[7]) == (RTPROT_GANTRY, RTN_UNREACHABLE)
+            {
+                present.extend(super::attribute(rest, RTA_DST).and_then(read_ip));
+            }
+        })?;
+        for &address in present.symmetric_difference(addresses) {
+            let mut message = match addresses.contains(&address) {
+                true => Message::new(RTM_NEWROUTE, CREATE | REPLACE, format!("make {address} unreachable")),
+                false => Message::new(RTM_DELROUTE, 0, format!("make {address} reachable")),
+            };
+            let prefix = if address.is_ipv4() { 32 } else { 128 };
+            message.put(&[family(address), prefix, 0, 0, MAIN as u8, RTPROT_GANTRY, 0, RTN_UNREACHABLE]);
+            message.put(&[0; 4]).attr(RTA_DST, &ip_bytes(address));
+            self.request(message)?;
+        }
+        Ok(())
     }
 
     /// Lists the IPv4 and IPv6 rules that match on a firewall mark.

@@ -1,10 +1,15 @@
-//! Lists listening TCP sockets (sock_diag(7)).
+//! Lists listening TCP sockets, and aborts connections (sock_diag(7)).
 
 use super::{Error, Message, Socket, attribute, read_ip};
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const SOCK_DESTROY: u16 = 21;
+const TCP_TIME_WAIT: u32 = 6;
 const TCP_LISTEN: u32 = 10;
+/// The address families, each with the size of its addresses.
+const FAMILIES: [(u8, usize); 2] = [(libc::AF_INET as u8, 4), (libc::AF_INET6 as u8, 16)];
 /// The attribute with the value of `IPV6_V6ONLY`.
 const INET_DIAG_SKV6ONLY: u16 = 11;
 /// The size of `struct inet_diag_sockid`.
@@ -29,13 +34,46 @@ pub struct Listener {
 /// Fails if the kernel lacks `tcp_diag`, or on a socket error.
 pub fn tcp_listeners(socket: &mut Socket) -> Result<Vec<Listener>, Error> {
     let mut listeners = Vec::new();
-    for (family, ip_len) in [(libc::AF_INET as u8, 4), (libc::AF_INET6 as u8, 16)] {
-        let mut request = Message::new(SOCK_DIAG_BY_FAMILY, 0, "list listening sockets");
-        request.put(&[family, libc::IPPROTO_TCP as u8, 0, 0]);
-        request.put(&(1_u32 << TCP_LISTEN).to_ne_bytes()).put(&[0; SOCKET_ID_LEN]);
+    for (family, ip_len) in FAMILIES {
+        let mut request = request(SOCK_DIAG_BY_FAMILY, "list listening sockets", family, 1 << TCP_LISTEN);
+        request.put(&[0; SOCKET_ID_LEN]);
         socket.dump(request, |_, response| listeners.extend(parse(response, ip_len)))?;
     }
     Ok(listeners)
+}
+
+/// Aborts all TCP connections with `peers`, as `ss --kill` does. Their owners get `ECONNABORTED`.
+///
+/// # Errors
+///
+/// Fails if the kernel lacks `CONFIG_INET_DIAG_DESTROY`, or on a socket error.
+pub fn abort_connections(socket: &mut Socket, peers: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    let states = !(1 << TCP_LISTEN | 1 << TCP_TIME_WAIT);
+    for (family, ip_len) in FAMILIES {
+        let (mut list, mut ids) =
+            (request(SOCK_DIAG_BY_FAMILY, "list connections", family, states), Vec::new());
+        list.put(&[0; SOCKET_ID_LEN]);
+        socket.dump(list, |_, response| {
+            // The peer's address follows the two ports and the local address.
+            let is_wanted = |id: &&[u8]| {
+                read_ip(&id[20..20 + ip_len]).is_some_and(|ip| peers.contains(&ip.to_canonical()))
+            };
+            ids.extend(response.get(4..4 + SOCKET_ID_LEN).filter(is_wanted).map(<[u8]>::to_vec));
+        })?;
+        for id in ids {
+            let mut destroy = request(SOCK_DESTROY, "abort a connection", family, states);
+            destroy.put(&id);
+            socket.request(destroy).or_else(|error| if error.is_missing() { Ok(()) } else { Err(error) })?;
+        }
+    }
+    Ok(())
+}
+
+/// Begins a `struct inet_diag_req_v2`, which ends with a socket ID.
+fn request(kind: u16, operation: &'static str, family: u8, states: u32) -> Message {
+    let mut request = Message::new(kind, 0, operation);
+    request.put(&[family, libc::IPPROTO_TCP as u8, 0, 0]).put(&states.to_ne_bytes());
+    request
 }
 
 fn parse(response: &[u8], ip_len: usize) -> Option<Listener> {
