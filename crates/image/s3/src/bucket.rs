@@ -78,7 +78,10 @@ impl Bucket {
     /// Fails if no credentials are found, an AWS settings file or CA bundle is unreadable, or the endpoint or
     /// proxy is invalid.
     pub fn open(address: &Address) -> std::result::Result<Bucket, SettingsError> {
-        Ok(Bucket { transport: Arc::new(Transport::new(address)?), pending_deletes: Arc::default() })
+        Ok(Bucket {
+            transport: Arc::new(Transport::new(address, Default::default())?),
+            pending_deletes: Arc::default(),
+        })
     }
 
     /// Returns an object's metadata, or `None` if it does not exist.

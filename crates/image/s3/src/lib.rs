@@ -24,6 +24,7 @@
 mod address;
 mod bucket;
 mod error;
+mod gateway;
 mod multipart;
 mod reader;
 mod settings;
@@ -34,6 +35,7 @@ mod xml;
 pub use address::{Address, AddressError};
 pub use bucket::{Bucket, Condition, Document, Listing, Object};
 pub use error::{Cause, Error, Result};
+pub use gateway::Gateway;
 pub use multipart::Multipart;
 pub use settings::SettingsError;
 pub use transport::SIGNATURE_TTL;

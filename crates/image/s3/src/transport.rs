@@ -1,6 +1,7 @@
 //! Signs and sends requests, retrying transient failures.
 
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -120,15 +121,23 @@ pub(crate) struct Transport {
     /// Limits concurrent part uploads.
     parts: Semaphore,
     settings: Settings,
-    credentials: Mutex<(Credentials, Instant)>,
+    /// The credentials and when they were loaded, unless they never change.
+    credentials: Mutex<(Credentials, Option<Instant>)>,
     client: gantry_http_client::Transport,
 }
 
 impl Transport {
-    pub fn new(address: &Address) -> std::result::Result<Transport, SettingsError> {
-        let settings = Settings::find(address, variable)?;
+    /// Creates a client. If there are `variables`, they replace the environment for the S3 settings.
+    pub fn new(
+        address: &Address,
+        variables: BTreeMap<String, String>,
+    ) -> std::result::Result<Transport, SettingsError> {
+        let settings = match variables.is_empty() {
+            true => Settings::find(address, variable)?,
+            false => Settings::find(address, |name| variables.get(name).cloned())?,
+        };
         let client = client(address, &settings)?;
-        let credentials = Mutex::new((settings.credentials.clone(), Instant::now()));
+        let credentials = Mutex::new((settings.credentials.clone(), variables.is_empty().then(Instant::now)));
         let transport = Transport {
             address: address.clone(),
             parts: Semaphore::new(UPLOAD_CONCURRENCY),
@@ -143,14 +152,14 @@ impl Transport {
 
     fn credentials(&self) -> Credentials {
         let mut known = self.credentials.lock();
-        if known.1.elapsed() > CREDENTIALS_TTL {
+        if known.1.is_some_and(|loaded| loaded.elapsed() > CREDENTIALS_TTL) {
             match Settings::find(&self.address, variable) {
                 Ok(settings) => known.0 = settings.credentials,
                 Err(error) => {
                     tracing::warn!(%error, "failed to reload the S3 credentials; continuing to use the previous credentials")
                 }
             }
-            known.1 = Instant::now();
+            known.1 = Some(Instant::now());
         }
         known.0.clone()
     }
