@@ -2,6 +2,7 @@
 //! decisions.
 
 mod addons;
+mod archives;
 mod backups;
 mod btrfs;
 mod django;
@@ -65,6 +66,8 @@ pub fn register(suite: &mut Suite) {
     suite.add("stateful::standby", || with_image(3), &[standby::CASES]);
     suite.add("stateful::shared_storage", || (), &[shared_storage::CASES]);
     suite.add("stateful::addons", || Fixture::new(4), &[addons::CASES]);
+    suite.add("stateful::addons", || Fixture::new(1), &[addons::SINGLE_CASES]);
+    suite.add("stateful::archives", || with_image(1), &[archives::CASES]);
 }
 
 fn with_image(count: usize) -> Fixture {

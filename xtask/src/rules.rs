@@ -91,6 +91,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "images",
             "network",
             "router",
+            "s3",
             "engine",
             "cluster",
             "http-client",

@@ -47,7 +47,7 @@ fn commit_templates(it: &Fixture) {
 
 fn install(it: &Fixture) {
     let (cli, dir) = (it.cli(), it.nodes.path("repositories/shop"));
-    assert!(cli.ok("catalog ls -q").starts_with("postgres\nvalkey"));
+    assert!(cli.ok("catalog ls -q").starts_with("postgres\nmariadb\nvalkey"));
     std::fs::create_dir(dir.join("link")).expect("create a directory");
     std::fs::write(it.nodes.path("private.yaml"), TEMPLATE).expect("write a file");
     std::os::unix::fs::symlink(it.nodes.path("private.yaml"), dir.join("link/compose.yaml"))
@@ -100,14 +100,6 @@ fn install(it: &Fixture) {
     assert_eq!(cli.with_input(planted, b"known").code, 0);
     assert!(cli.fails("catalog install team/hello other -s GREETING=Hi").err.contains("not generated"));
 
-    // An add-on takes the same path.
-    assert_eq!(cli.with_input("secret create cache_password -", b"known").code, 0);
-    let file = it.nodes.path("password");
-    std::fs::write(&file, "chosen").expect("a file");
-    let flags =
-        format!("--no-deploy --password-file {} --dir {}", file.display(), it.nodes.path("cache").display());
-    assert!(cli.fails(&format!("addon create {flags} valkey cache")).err.contains("not generated"));
-
     it.user("ada", "--grant administrator");
     let limited = it.user("sue", "--grant viewer --grant create,delete,kind=secret");
     limited.fails("catalog install team/hello denied -s GREETING=Hi");
@@ -130,9 +122,10 @@ fn browser(it: &Fixture) {
     // The nodes cannot reach Debian's mirrors, so the add-on's base image already has its packages.
     it.cli().ok(&format!("import {} etcd:1", fixtures::debian("etcd-server,etcd-client,curl").display()));
     let base = "FROM etcd:1\nRUN ln -sf /bin/true /usr/bin/apt-get\n";
-    let built = it.cli().with_input("build -q -t debian:bookworm-slim -", base.as_bytes());
+    let built = it.cli().with_input("build -q -t debian:trixie-slim -", base.as_bytes());
     assert_eq!(built.code, 0, "{}", built.err);
     browse_with("templates", &Dashboard::by(&it.limited_user(), "dashboard"), "");
+    assert_eq!(it.cli().ok("addon ls -q"), "");
     assert!(it.page().starts_with("Hello! "), "{}", it.page());
     assert_eq!(
         it.cli().ok("service ls --format {{.Name}} -f label=gantry.team=b -f name=hello_web"),

@@ -61,6 +61,7 @@ fn backups(site: &Fixture) {
     team.ok(&create);
     site.cli(1).at(team.socket()).ok("backup create db");
     assert!(other.get("gantry/services/db/backups").is_err());
+    site.cli(1).at(team.socket()).ok("backup restore --force db");
     team.ok("service rm db");
     let create = create.replace("src=data", "src=more");
     has(&other.fails(&create).err, &["has backups, which belong to another team"]);

@@ -181,6 +181,19 @@ fn sharing(site: &Fixture) {
     root.ok("team update shop --allow-rm use,team=default,kind=secret,name=key");
     refused(&shop, "service update -d --env-add A=1 shop_web", "use,kind=secret,name=key");
     has(&root.fails("service update -d --env-add A=1 shop_web").err, &["does not share it with team shop"]);
+
+    // A secret that changes in place must not reach a team whose share has ended.
+    let deploy = |url: &str| {
+        up(site, &format!("{{name: db, x-gantry: {{url: {url}}}, services: {{db: {{image: 'IMAGE'}}}}}}"))
+    };
+    let share = "use,team=default,kind=secret,name=db_url";
+    root.ok(&deploy("first"));
+    root.ok(&format!("team update shop --allow-add {share}"));
+    site.settle();
+    shop.ok(&format!("{SERVICE} --name client --replicas 0 --secret db_url {IMAGE}"));
+    root.ok(&deploy("second"));
+    root.ok(&format!("team update shop --allow-rm {share}"));
+    has(&root.fails(&deploy("third")).err, &["no longer shared"]);
 }
 
 fn host(site: &Fixture) {

@@ -1,5 +1,7 @@
 //! The add-on templates with the real databases, under a writing client and through faults.
 
+mod mariadb;
+mod postgres;
 mod role_changes;
 
 use super::Members;
@@ -7,6 +9,7 @@ use super::backups::Destination;
 use crate::applications::Fixture;
 use crate::builds::proxy::Proxy;
 use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::docker::{CommandOutput, answer};
 use acceptance::suite::{Case, full};
 use acceptance::{fixtures, forky, wait};
 use gantry_model::member::MemberView;
@@ -20,15 +23,30 @@ pub const CASES: &[Case<Fixture>] = &[
     full("etcd loses no acknowledged write", |fixture| faults(fixture, &ETCD)).serial(),
     full("Valkey re-forms without help", |fixture| faults(fixture, &VALKEY)).serial(),
     full("RabbitMQ re-forms without help", |fixture| faults(fixture, &RABBITMQ)).serial(),
-    full("RabbitMQ restarts when its quorum queues have stopped", rabbitmq_without_log),
-    full("a single PostgreSQL is restored from a backup", |fixture| restore(fixture, &POSTGRES)),
-    full("a single etcd is restored from a backup", |fixture| restore(fixture, &ETCD)),
-    full("a single Valkey is restored from a backup", |fixture| restore(fixture, &VALKEY)),
-    full("a single RabbitMQ is restored from a backup", |fixture| restore(fixture, &RABBITMQ)),
+    full("a stale PostgreSQL replica is not ready, and is cloned again", postgres::stale_replica),
+    full(
+        "PostgreSQL is restored across a failover, and upgraded with all members",
+        postgres::failover_in_backlog,
+    ),
+    full("a fast failover of PostgreSQL loses no acknowledged write", postgres::fast_failover).serial(),
+    full("an empty Valkey primary does not erase its replica", valkey_members),
     full("a Valkey cluster, which stores addresses, survives a restart of all members", valkey_cluster),
     full("a Valkey cluster takes its seeds from another Gantry cluster", two_clusters),
     full("a switchover and a failover take little longer than without Gantry", role_changes::compare)
         .serial(),
+    full("a fast failover takes a fraction of the time without Gantry", role_changes::compare_fast).serial(),
+];
+
+pub const SINGLE_CASES: &[Case<Fixture>] = &[
+    full("PostgreSQL is restored to a time, as a copy and in place", postgres::point_in_time),
+    full("PostgreSQL is changed by name, upgraded and exported", postgres::by_name),
+    full("PostgreSQL archives to S3, and is recovered on a new server", postgres::lost_server)
+        .requires(fixtures::micromamba),
+    full("WordPress runs on MariaDB, through a rotation and a restore", mariadb::wordpress),
+    full("a single etcd is restored after a rotation", |fixture| restore(fixture, &ETCD)),
+    full("a single Valkey is restored after a rotation", |fixture| restore(fixture, &VALKEY)),
+    full("a single RabbitMQ is restored after a rotation", |fixture| restore(fixture, &RABBITMQ)),
+    full("RabbitMQ restarts when its quorum queues have stopped", rabbitmq_without_log),
 ];
 
 const BUILD_TIMEOUT: Duration = Duration::from_mins(20);
@@ -88,35 +106,40 @@ for _, _, body in channel.consume('log', inactivity_timeout=3):
     is_synchronous: true,
 };
 
-/// Runs a command that builds images with Debian's packages.
-fn build(fixture: &Fixture, words: &str) {
+/// Runs a command that may take long, and that may build images with Debian's packages.
+fn try_build(fixture: &Fixture, words: &str) -> CommandOutput {
     let proxy = Proxy::start(fixture.nodes.outside_address());
     fixture.write(
         "../config.json",
         &json!({"proxies": {"default": {"httpProxy": proxy.to_string()}}}).to_string(),
     );
-    let mut command = fixture.gantry().command(words.split_whitespace());
-    wait::stdout_within(command.current_dir(fixture.nodes.path("")), BUILD_TIMEOUT);
+    let (gantry, start) = (fixture.gantry(), std::time::Instant::now());
+    let mut command = gantry.command(words.split_whitespace());
+    let output =
+        gantry_linux::process::output_within(command.current_dir(fixture.nodes.path("")), BUILD_TIMEOUT);
     fixture.write("../config.json", "{}");
+    println!("gantry {words}: {:.0?}", start.elapsed());
+    answer(output.expect("run gantry"))
 }
 
-fn import_bases(fixture: &Fixture) {
-    for release in ["bookworm", "trixie", "forky"] {
-        let archive = if release == "bookworm" { fixtures::debian("apt") } else { forky::minimal(release) };
-        fixture.nodes.docker(1).ok(&format!("import {} debian:{release}-slim", archive.display()));
-    }
+fn build(fixture: &Fixture, words: &str) -> String {
+    let output = try_build(fixture, words);
+    assert_eq!(output.code, 0, "gantry {words}: {}{}", output.out, output.err);
+    output.out
 }
 
-/// Creates the add-on `main`, and a client on the spare node.
-fn create(fixture: &Fixture, addon: &Addon, flags: &str) {
-    let (nodes, spare) = (&fixture.nodes, fixture.nodes.hostname(SPARE));
-    import_bases(fixture);
-    nodes.docker(1).ok(&format!("node update --availability pause {spare}"));
-    build(fixture, &format!("addon create {flags} {} main", addon.kind));
-    nodes.docker(1).ok(&format!("node update --availability active {spare}"));
-    let image = fixtures::debian(CLIENT_PACKAGES);
-    nodes.docker(1).ok(&format!("import {} client", image.display()));
-    fixture.up(&format!(
+fn import_base(fixture: &Fixture, release: &str) {
+    let archive = forky::minimal(release);
+    fixture.nodes.docker(1).ok(&format!("import {} debian:{release}-slim", archive.display()));
+}
+
+/// Returns the node of the client.
+fn spare(fixture: &Fixture) -> usize {
+    fixture.nodes.all().len()
+}
+
+fn client_file(fixture: &Fixture) -> String {
+    format!(
         "
 services:
   client:
@@ -124,15 +147,38 @@ services:
     command: [sleep, infinity]
     restart: always
     stop_signal: SIGKILL
-    deploy: {{placement: {{constraints: [node.hostname == {spare}]}}}}
+    deploy: {{placement: {{constraints: [node.hostname == {}]}}}}
     x-gantry: {{addons: {{URL: main}}}}
-"
-    ));
+",
+        fixture.nodes.hostname(spare(fixture))
+    )
+}
+
+/// Runs a command that places members, and keeps them off the spare node.
+fn place(fixture: &Fixture, words: &str) {
+    let set = |availability: &str| {
+        if fixture.is_cluster() {
+            let spare = fixture.nodes.hostname(SPARE);
+            fixture.nodes.docker(1).ok(&format!("node update --availability {availability} {spare}"));
+        }
+    };
+    set("pause");
+    build(fixture, words);
+    set("active");
+}
+
+/// Creates the add-on `main`, and a client on the spare node.
+fn create(fixture: &Fixture, addon: &Addon, flags: &str) {
+    import_base(fixture, "trixie");
+    place(fixture, &format!("addon create {flags} {} main", addon.kind));
+    let image = fixtures::debian(CLIENT_PACKAGES);
+    fixture.nodes.docker(1).ok(&format!("import {} client", image.display()));
+    fixture.up(&client_file(fixture));
 }
 
 /// Runs a script in the client. It is killed if the database does not answer.
 fn client(fixture: &Fixture, script: &str, argument: &str) -> Result<String, String> {
-    let docker = fixture.nodes.docker(SPARE);
+    let docker = fixture.nodes.docker(spare(fixture));
     let id = docker.try_run(["ps", "-q", "--filter", "label=com.docker.swarm.service.name=app_client"]).out;
     let output = docker.try_run(["exec", id.trim(), "timeout", "15", "sh", "-ec", script, "sh", argument]);
     wait::that(output.code == 0, output.err).map(|()| output.out)
@@ -159,7 +205,7 @@ impl Writer<'_> {
 
     fn start(&self) {
         let script = self.fixture.write("../writer/write", self.addon.write);
-        let (dir, spare) = (script.with_file_name(""), self.fixture.nodes.hostname(SPARE));
+        let (dir, spare) = (script.with_file_name(""), self.fixture.nodes.hostname(spare(self.fixture)));
         // The spare node has received the image by its ID, without the tag.
         let image = self.fixture.nodes.docker(1).ok("image inspect --format {{.Id}} client");
         let create = format!(
@@ -179,6 +225,20 @@ impl Writer<'_> {
             wait::that(self.acknowledged().len() >= before + 5, "it does not")
         });
         println!("the client writes {when}, after {:?}", start.elapsed());
+    }
+
+    /// Rotates the password, and asserts that no write fails and that the old URL stops working.
+    fn rotate(&mut self) {
+        let failed = || std::fs::read_to_string(self.fixture.nodes.path("writer/failed")).unwrap_or_default();
+        let (before, old) = (failed(), client(self.fixture, "echo $URL", "").expect("the URL"));
+        build(self.fixture, "addon rotate-password main");
+        self.await_writes("after a rotation");
+        assert_eq!(failed(), before);
+        let refused = client(self.fixture, &format!("URL={}; {}", old.trim(), self.addon.write), "old");
+        assert!(refused.is_err(), "the old password is still valid");
+        let new = client(self.fixture, "echo $URL", "").expect("the URL");
+        assert_eq!(new.trim(), self.fixture.gantry().ok("addon url main"));
+        self.check("after a rotation", true);
     }
 
     /// Waits until a fault has made a write fail, or 30 writes have succeeded despite it.
@@ -227,6 +287,7 @@ fn faults(fixture: &Fixture, addon: &Addon) {
     create(fixture, addon, "--ha --size 512m");
     writer.start();
     writer.check("at first", true);
+    writer.rotate();
     // Waits until the database has re-formed, and returns the primary, or else the first member.
     let target = || -> MemberView {
         let all = wait::until("the database has re-formed", RECOVERY_TIMEOUT, || {
@@ -300,7 +361,12 @@ fn restore(fixture: &Fixture, addon: &Addon) {
     create(fixture, addon, "--backup");
     write("before");
     fixture.gantry().ok(&format!("backup create {service}"));
-    write("after");
+    let mut writer = Writer { fixture, addon, forgiven: 0 };
+    writer.start();
+    writer.check("at first", true);
+    writer.rotate();
+    writer.rotate();
+    fixture.gantry().ok("service rm writer");
     fixture.gantry().ok(&format!("backup verify {service}"));
     fixture.gantry().ok(&format!("backup restore --force {service}"));
     write("restored");
@@ -320,11 +386,52 @@ fn rabbitmq_without_log(fixture: &Fixture) {
     assert_eq!(Vec::from_iter(stored(fixture, &RABBITMQ)), ["after", "before"]);
 }
 
+fn valkey_members(fixture: &Fixture) {
+    let db = Members::new(&fixture.nodes, "main_valkey");
+    let mut writer = Writer { fixture, addon: &VALKEY, forgiven: 0 };
+    create(fixture, &VALKEY, "");
+    writer.start();
+    writer.check("at first", true);
+    let config = client(fixture, "redis-cli --no-auth-warning -u $URL config get primaryauth", "");
+    assert!(config.expect("an answer").starts_with("NOPERM"));
+    for setting in ["no_such_setting=1", "port=7000"] {
+        let refused = try_build(fixture, &format!("addon update main --set settings={setting}"));
+        assert!(refused.code == 1 && refused.err.contains("check |"), "{refused:?}");
+    }
+    place(fixture, "addon update --ha main --set settings=maxmemory=100mb");
+    let primary =
+        db.await_ready(2, RECOVERY_TIMEOUT).into_iter().find(|it| it.role == "primary").expect("a primary");
+
+    // A replica that cannot log in falls behind.
+    let replica = 3 - primary.slot;
+    db.sh(replica, "member connect config set primaryauth wrong; member connect client kill type master");
+    super::await_alert(&fixture.nodes, "ReplicaLagging", true);
+    db.await_ready(1, RECOVERY_TIMEOUT);
+    db.sh(replica, "member connect config set primaryauth $INTERNAL_PASSWORD");
+    db.await_ready(2, RECOVERY_TIMEOUT);
+    writer.check("with a replica", true);
+
+    let container = db.container(primary.slot);
+    db.sh(primary.slot, "rm -r /data/*");
+    signal_all(fixture, &container, "-KILL");
+    writer.await_writes("after the primary has lost its data");
+    db.await_ready(2, RECOVERY_TIMEOUT);
+    writer.check("after the primary has lost its data", false);
+}
+
+/// Builds the image `main-valkey`.
+fn build_valkey(fixture: &Fixture) {
+    import_base(fixture, "trixie");
+    let install = "apt-get update && apt-get install --yes --no-install-recommends valkey-server";
+    fixture.write("../main/Dockerfile", &format!("FROM debian:trixie-slim\nRUN {install}\nWORKDIR /data\n"));
+    build(fixture, "build --tag main-valkey main");
+}
+
 fn valkey_cluster(fixture: &Fixture) {
     const FILE: &str = r#"
 services:
   ring:
-    build: ../main
+    image: main-valkey
     command: valkey-server --cluster-enabled yes --appendonly yes --protected-mode no
     volumes: [data:/data]
     deploy: {replicas: 3}
@@ -341,9 +448,8 @@ volumes: {data: {}}
             wait::that(info.iter().all(|it| it.contains("cluster_state:ok")), info.concat())
         });
     };
-    import_bases(fixture);
-    build(fixture, "addon create --no-deploy valkey main");
-    build(fixture, &format!("compose -f {} up", fixture.write("compose.yaml", FILE).display()));
+    build_valkey(fixture);
+    fixture.up(FILE);
     await_cluster();
     ring.sh(1, "for key in a b c; do valkey-cli -c set $key $key; done");
     fixture.done(&["stop"]);
@@ -366,9 +472,7 @@ services:
 volumes: {data: {}}
 "#;
     let nodes = &fixture.nodes;
-    import_bases(fixture);
-    build(fixture, "addon create --no-deploy valkey main");
-    build(fixture, "build --tag main-valkey main");
+    build_valkey(fixture);
     let archive = nodes.path("image.tar");
     nodes.docker(1).ok(&format!("save --output {} main-valkey", archive.display()));
     nodes.docker(SPARE).ok(&format!("load --input {}", archive.display()));

@@ -50,7 +50,9 @@ pub fn await_state_backup(fixture: &Fixture) {
         let mut lines = Vec::new();
         for history in histories.as_array().into_iter().flatten() {
             let (name, spec) = (history["Metadata"]["Name"].as_str().unwrap_or_default(), &history["Spec"]);
-            let taken = spec["Backups"].as_array().and_then(|all| all.last()?["ID"].as_str());
+            let taken = spec["Backups"]
+                .as_array()
+                .and_then(|all| all.iter().rfind(|it| it["IsComplete"] == true)?["ID"].as_str());
             lines.extend(taken.map(|id| format!("{name} {id}\n")));
             lines.extend(spec["Parent"]["ID"].as_str().map(|id| format!("{name} from {id}\n")));
         }

@@ -1,15 +1,19 @@
 #!/bin/sh
 # Runs the PostgreSQL add-on without Gantry: three hosts with etcd and Patroni, and a client, on a bridge.
 # Start it as the first process of new namespaces, in a directory with postgres.tar, etcd.tar and client.tar.
+# Its arguments are the directory of the templates, and more variables for the members.
 # `sh enter NAME COMMAND` then runs a command on a host, whose port on the bridge has the host's name.
 set -eu
 
+templates=$1; shift
+echo "$*" > variables
 cat > enter << 'END'
 name=$1 role=${1%-*}; shift
 exec nsenter --net=/run/netns/$(echo $name | sed s/etcd/postgres/) \
     chroot --userspec $(echo $role | sed s/client/root/) $name env -i \
     PATH=/usr/lib/postgresql/17/bin:/usr/local/bin:/usr/bin LANG=C.UTF-8 HOME=/tmp PGCONNECT_TIMEOUT=10 \
-    PASSWORD=app INTERNAL_PASSWORD=internal URL=postgresql://app:app@ \
+    PG_MAJOR=17 HA=true BACKUP_DAYS=7 GANTRY_MEMBER_INDEX=${name#*-} $(cat variables) \
+    $([ $role != postgres ] || echo PASSWORD1=app PASSWORD2=app INTERNAL_PASSWORD=internal) URL=postgresql://app:app@ \
     GANTRY_MEMBER=$name GANTRY_MEMBER_ADDRESS=10.0.0.${name#*-} GANTRY_MEMBERS=$role-1,$role-2,$role-3 \
     GANTRY_START_REASON=bootstrap "$@"
 END
@@ -31,6 +35,8 @@ for role in postgres etcd client; do
     printf '127.0.0.1 localhost\n' > $role.root/etc/hosts
     for n in 1 2 3; do echo "10.0.0.$n postgres-$n etcd-$n"; done >> $role.root/etc/hosts
 done
+for role in postgres etcd; do install "$templates/$role/member" $role.root/usr/local/bin/member; done
+install -D --target-directory postgres.root/usr/local/lib/member "$templates"/postgres/*.py
 for name in postgres-1 postgres-2 postgres-3 etcd-1 etcd-2 etcd-3 client; do
     mkdir $name
     mount --bind ${name%-*}.root $name
@@ -47,6 +53,6 @@ sync -f .
 
 for n in 1 2 3; do
     sh enter etcd-$n member run > etcd-$n.log 2>&1 &
-    sh enter postgres-$n member run-patroni > postgres-$n.log 2>&1 &
+    sh enter postgres-$n member run > postgres-$n.log 2>&1 &
 done
 wait

@@ -10,6 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The label that enables backups of a service. The labels of its settings start with this label and a dot.
 pub const LABEL: &str = "gantry.backup";
 
+/// The label that gives a service's containers an archive to which they write their backups and their log.
+pub const ARCHIVE_LABEL: &str = "gantry.backup.archive";
+
 /// The source of a backup that is a command's output.
 pub const DUMP: &str = "dump";
 
@@ -45,6 +48,45 @@ impl Repository {
     /// Returns the value for restic's `--repo`.
     pub fn url(&self) -> String {
         format!("{}/{}", self.root.trim_end_matches('/'), self.path)
+    }
+
+    /// Returns the directory or `s3:` URL of the archive that `cluster` has for the repository. A container
+    /// can read its archive, so a service with the same name in another cluster must have another.
+    pub fn archive_url(&self) -> String {
+        format!("{}/archives/{}/{}", self.root.trim_end_matches('/'), self.cluster, self.path)
+    }
+}
+
+/// The archive of a service that runs on a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ArchiveAssignment {
+    /// The service.
+    #[serde(rename = "ServiceID")]
+    pub service_id: ServiceId,
+    /// The service's repository, which has the location and the credentials.
+    pub repository: Repository,
+}
+
+/// How much of an archive's log a restore replays.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum RestoreTarget {
+    /// All of it.
+    #[default]
+    Latest,
+    /// Up to the end of the backup.
+    Backup,
+    /// Up to this time.
+    Time(Time),
+}
+
+impl std::fmt::Display for RestoreTarget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Latest => f.write_str("latest"),
+            Self::Backup => f.write_str("backup"),
+            Self::Time(time) => time.timestamp().fmt(f),
+        }
     }
 }
 
@@ -127,6 +169,8 @@ pub struct BackupRef {
     /// The backup's ID, which is unique within its origin.
     #[serde(rename = "ID")]
     pub id: String,
+    /// For a service with an archive, where the restore ends.
+    pub target: RestoreTarget,
 }
 
 string_enum! {

@@ -6,9 +6,10 @@ use crate::id::{NetworkId, NodeId, TaskId};
 use crate::is_zero;
 use crate::overlay::Transport;
 use crate::string_enum::string_enum;
+use crate::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 /// The label that makes a service stateful. The labels of its settings start with this label and a dot.
@@ -17,6 +18,8 @@ pub const LABEL: &str = "gantry.stateful";
 pub const PRIMARY: &str = "primary";
 /// Leaves room for the service name in a DNS label.
 const MAX_ROLE_LEN: usize = 20;
+/// The maximum length of a reported problem's text, in characters.
+const MAX_PROBLEM_LEN: usize = 400;
 
 /// One replica of a stateful service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +154,68 @@ pub fn is_valid_role(role: &str) -> bool {
         && role.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
 }
 
+string_enum! {
+    /// A problem that only the database can see. Each raises the alert with the same name.
+    MemberProblem, "problem":
+    /// The primary accepts writes, but cannot commit them.
+    CommitsBlocked = "CommitsBlocked",
+    /// A replica has fallen behind a working primary.
+    ReplicaLagging = "ReplicaLagging",
+    /// The log does not reach the archive.
+    ArchiveFailing = "ArchiveFailing",
+    /// A part of the log is missing from the archive.
+    ArchiveGap = "ArchiveGap",
+}
+
+/// The times to which a service can be restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct RecoverablePeriod {
+    /// The earliest time.
+    pub from: Time,
+    /// The latest time. It is unset while archiving works, and the period then ends about a minute ago.
+    pub until: Option<Time>,
+}
+
+/// What a member's health check prints besides its role (docs/guides/stateful-services.md).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct HealthReport {
+    /// The text of each line `alert=NAME TEXT`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub problems: BTreeMap<MemberProblem, String>,
+    /// Whether there is a line `backup=due`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub is_backup_due: bool,
+    /// The line `recoverable=FROM [UNTIL]`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recoverable: Option<RecoverablePeriod>,
+}
+
+impl HealthReport {
+    /// Reads the output of a health check, and ignores other lines. Returns `None` if it reports nothing.
+    pub fn parse(output: &str) -> Option<Self> {
+        let time = |text: &str| text.parse::<jiff::Timestamp>().ok().map(Time::from);
+        let mut report = Self::default();
+        for (key, value) in output.lines().filter_map(|line| line.trim().split_once('=')) {
+            let (first, rest) = value.split_once(' ').unwrap_or((value, ""));
+            match key {
+                "alert" if let Ok(problem) = first.parse() => {
+                    let text = rest.chars().filter(|it| !it.is_control()).take(MAX_PROBLEM_LEN);
+                    report.problems.insert(problem, text.collect());
+                }
+                "backup" => report.is_backup_due = value == "due",
+                "recoverable" => {
+                    report.recoverable =
+                        time(first).map(|from| RecoverablePeriod { from, until: time(rest) });
+                }
+                _ => {}
+            }
+        }
+        (report != Self::default()).then_some(report)
+    }
+}
+
 /// A member, as returned by the API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
@@ -174,4 +239,19 @@ pub struct MemberView {
     /// The ID of the member's current task.
     #[serde(rename = "TaskID")]
     pub task_id: Option<TaskId>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_health_report_has_only_known_lines_of_limited_length() {
+        assert_eq!(HealthReport::parse("role=primary\nalert=Other text\nrecoverable=soon\nok"), None);
+        let long = "x".repeat(2 * MAX_PROBLEM_LEN);
+        let output = format!("alert=ArchiveGap \x07{long}\nbackup=due\nrecoverable=2027-01-08T10:00:00Z\n");
+        let report = HealthReport::parse(&output).unwrap();
+        assert_eq!(report.problems[&MemberProblem::ArchiveGap], long[..MAX_PROBLEM_LEN]);
+        assert!(report.is_backup_due && report.recoverable.is_some_and(|it| it.until.is_none()));
+    }
 }

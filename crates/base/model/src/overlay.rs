@@ -80,6 +80,10 @@ pub struct OverlayEndpoint {
     /// DNS names for these addresses (container name, short ID, aliases).
     #[serde(default)]
     pub names: Vec<String>,
+    /// For a member of a service with fast failover, whether its node is lost. Connections to it then fail at
+    /// once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_lost: Option<bool>,
 }
 
 /// A service's virtual IPs and backends on one network.

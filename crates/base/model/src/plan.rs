@@ -407,6 +407,9 @@ pub struct Operation {
     /// Whether it is a part of a recovery, which leaves the mounts that a backup lacks as they are.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recovery: bool,
+    /// If the service has an archive, the shell command that fills empty volumes from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive_restore_command: Option<String>,
     /// Additional environment variables of a command, as `KEY=VALUE`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,

@@ -248,6 +248,19 @@ impl Task {
         self.spec.singleton || self.cluster_volumes.iter().any(|claim| claim.is_exclusive)
     }
 
+    /// Returns whether the task's container gets its service's archive.
+    pub fn has_archive(&self) -> bool {
+        let of_container = self.spec.container_spec.as_ref().map(|it| &it.labels);
+        let label = |key| self.service_labels.get(key).or(of_container.and_then(|it| it.get(key)));
+        label(crate::backup::ARCHIVE_LABEL).is_some_and(|it| it == "true")
+            && label(crate::backup::LABEL).is_none_or(|it| it != "false")
+    }
+
+    /// Returns what the health check of a member's task has reported.
+    pub fn report(&self) -> Option<&crate::member::HealthReport> {
+        self.status.container_status.as_ref()?.report.as_deref()
+    }
+
     /// Returns the ID of the container that the task's node has reported.
     pub fn container_id(&self) -> Option<&ReportedContainerId> {
         self.status.container_status.as_ref().map(|it| &it.container_id).filter(|id| !id.is_empty())
@@ -504,6 +517,9 @@ pub struct TaskContainerStatus {
     /// The role that a member's health check reports, such as `primary`.
     #[serde(rename = "GantryRole", skip_serializing_if = "String::is_empty")]
     pub role: String,
+    /// What else a member's latest health check has reported.
+    #[serde(rename = "GantryReport", skip_serializing_if = "Option::is_none")]
+    pub report: Option<Box<crate::member::HealthReport>>,
     /// Set while the container does not accept connections on a port that its service's routes name.
     #[serde(rename = "GantryClosedPorts", skip_serializing_if = "Option::is_none")]
     pub closed_ports: Option<Box<ClosedPorts>>,

@@ -35,6 +35,7 @@ pub mod operation;
 pub mod plan;
 pub mod playground;
 pub mod plugin;
+mod port_forward;
 pub mod prompt;
 pub mod prune;
 pub mod qos_class;
@@ -110,6 +111,8 @@ pub enum Command {
     Timeline(timeline::Arguments),
     /// Open the dashboard in a browser
     Dashboard(dashboard::Arguments),
+    /// Forward local ports to a service or an add-on
+    PortForward(port_forward::Arguments),
     /// Run a multi-node test cluster on this machine
     Playground(playground::Arguments),
     /// List and silence alerts
@@ -318,6 +321,7 @@ impl Command {
             Command::Status(arguments) => status::run(arguments, context).await,
             Command::Doctor(arguments) => doctor::run(arguments, context).await,
             Command::Migrate(arguments) => migrate::run(arguments, context).await,
+            Command::PortForward(arguments) => port_forward::run(arguments, context).await,
             Command::Dashboard(arguments) => dashboard::run(arguments, context).await,
             Command::Playground(arguments) => playground::run(arguments),
             Command::Completion(_) | Command::Manual(_) => {

@@ -13,7 +13,7 @@ const EXAMPLES: &str = include_str!("help/examples.txt");
 const GROUPS: &[(&str, &str)] = &[
     ("Common Commands", "run exec ps build pull push images login logout version info"),
     ("Application Commands", "up down deploy git catalog releases rollback compose job"),
-    ("Database Commands", "addon member plan backup"),
+    ("Database Commands", "addon port-forward member plan backup"),
     ("Monitoring Commands", "status doctor alert dashboard"),
     (
         "Management Commands",

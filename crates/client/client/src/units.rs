@@ -124,6 +124,16 @@ pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
     parse_since_in(text, now, &TimeZone::system())
 }
 
+/// Parses a time in one of the formats of [`parse_since`].
+pub fn parse_time(text: &str) -> Result<Timestamp> {
+    let unix = parse_since(text, Timestamp::now())?;
+    let (seconds, fraction) = unix.split_once('.').unwrap_or((&unix, ""));
+    let nanos = format!("{fraction:0<9.9}").parse();
+    let time =
+        seconds.parse().ok().zip(nanos.ok()).and_then(|(seconds, nanos)| Timestamp::new(seconds, nanos).ok());
+    time.ok_or_else(|| Error::invalid(format!("invalid time {text:?}")))
+}
+
 fn parse_since_in(text: &str, now: Timestamp, local: &TimeZone) -> Result<String> {
     if text.is_empty() {
         return Ok(String::new());

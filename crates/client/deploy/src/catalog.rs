@@ -1,20 +1,18 @@
-//! Catalogs of templates, and the installer for them and for add-ons (docs/guides/catalog.md).
+//! Catalogs of templates, and the installer for them (docs/guides/catalog.md).
 
-pub mod built_in;
-pub mod install;
+mod install;
 mod source;
-pub mod template;
 
 use super::project::{ensure_cluster, has_no_cluster};
+use crate::addon::{self, template::TEMPLATES};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use built_in::BuiltIn;
+use crate::template::Template;
 use gantry_compose::Variables;
 use gantry_endpoints::resources::PutResource;
 use gantry_resources::catalog::Catalog as Stored;
 use gantry_resources::{RawResource, Resource, from_value};
 use serde_json::{Map, Value, json};
-use template::Template;
 
 /// A template that can be installed.
 pub struct Entry {
@@ -39,23 +37,24 @@ impl Entry {
 pub enum Source {
     /// The Compose file from a catalog.
     File(String),
-    /// The files in the executable.
-    BuiltIn(BuiltIn),
+    /// The template of an add-on, which is in the executable.
+    BuiltIn,
 }
 
-impl From<BuiltIn> for Entry {
-    fn from(kind: BuiltIn) -> Self {
-        Self {
-            name: kind.definition().name.to_owned(),
-            template: kind.template(),
-            source: Source::BuiltIn(kind),
-        }
-    }
+fn built_in(name: &str) -> Result<Entry> {
+    Ok(Entry { name: name.to_owned(), template: addon::template::describe(name)?, source: Source::BuiltIn })
 }
 
-/// Deploys the template with this name as the application `name`.
+/// Deploys the template with this name as the application `name`, or updates that application.
 pub async fn install(template: &str, name: &str, given: &Variables, context: &Context) -> Result<()> {
-    install::install(&find(template, context).await?, name, given, None, context).await
+    let entry = find(template, context).await?;
+    match &entry.source {
+        Source::File(file) => install::install(&entry, file, name, given, context).await,
+        Source::BuiltIn if addon::inspect(name, context).await.is_ok_and(|it| it.template == template) => {
+            addon::update(name, &addon::Update { values: given.clone(), ..Default::default() }, context).await
+        }
+        Source::BuiltIn => addon::create(template, name, "", given, context).await,
+    }
 }
 
 /// Copies the templates at `source` into the catalog `name`.
@@ -78,7 +77,7 @@ pub async fn entries(context: &Context) -> Result<Vec<Entry>> {
         Err(Error::Daemon { status: 503, .. }) if has_no_cluster(context).await? => Vec::new(),
         other => other?,
     };
-    let mut entries: Vec<Entry> = BuiltIn::ALL.map(Entry::from).into();
+    let mut entries = TEMPLATES.iter().map(|(name, _)| built_in(name)).collect::<Result<Vec<_>>>()?;
     for catalog in catalogs {
         for (name, file) in from_value::<Stored>(&catalog.spec).map(|it| it.templates).unwrap_or_default() {
             let name = format!("{}/{name}", catalog.metadata.name);
@@ -93,8 +92,8 @@ pub async fn entries(context: &Context) -> Result<Vec<Entry>> {
 
 /// Returns the template with this name.
 pub async fn find(name: &str, context: &Context) -> Result<Entry> {
-    if let Some(built_in) = BuiltIn::ALL.into_iter().find(|it| it.definition().name == name) {
-        return Ok(built_in.into());
+    if TEMPLATES.iter().any(|(own, _)| *own == name) {
+        return built_in(name);
     }
     let found = entries(context).await?.into_iter().find(|entry| entry.name == name);
     found.ok_or_else(|| Error::invalid(format!("no such template: {name}. See `gantry catalog ls`")))

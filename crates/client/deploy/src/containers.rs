@@ -6,6 +6,8 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use gantry_api::container::ContainerSummary;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE, service_name};
+use gantry_endpoints::plans::ListMembers;
+use gantry_model::member::PRIMARY;
 use gantry_model::task::TaskCondition;
 use serde_json::Value;
 
@@ -142,6 +144,19 @@ pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>>
         node: nodes.at(task.text("NodeID")),
     };
     Ok(running.iter().map(container).collect())
+}
+
+/// Returns the container of a service's primary, or else of a ready member, or else its first one.
+pub async fn preferred(service: &str, context: &Context) -> Result<Container> {
+    let mut running = running(service, context).await?;
+    if running.len() > 1 {
+        // A service that is not stateful has no members.
+        let members = context.client.call(ListMembers { id: service.to_owned() }).await.unwrap_or_default();
+        let member = |number: i64| members.iter().find(|it| it.slot.cast_signed() == number);
+        running
+            .sort_by_key(|it| std::cmp::Reverse(member(it.number).map(|it| (it.role == PRIMARY, it.ready))));
+    }
+    chosen(service, running, None)
 }
 
 /// Selects the container whose replica number is `index`. If `index` is `None`, selects the first container.

@@ -16,6 +16,7 @@
 //! deployment that the managers accepted but could not finish is `Stream`. Messages name the file and line.
 #![expect(clippy::missing_errors_doc, reason = "the errors that all functions share are described above")]
 
+pub mod addon;
 pub mod catalog;
 mod checkout;
 pub mod compose_file;
@@ -43,6 +44,7 @@ pub mod report;
 pub mod resources;
 mod routes;
 pub mod source;
+pub mod template;
 mod test_stage;
 pub mod transfers;
 mod untrusted;

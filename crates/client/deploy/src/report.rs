@@ -1,9 +1,16 @@
 //! The progress display of long operations: one status line for each service, node or image.
 
+use crate::client::Watch;
 use crate::context::Context;
+use crate::error::{Error, Result};
 use crate::event::Event;
-use gantry_model::operation_status::OperationStatus;
+use gantry_endpoints::resources::InspectOperation;
+use gantry_model::operation_status::{OperationState, OperationStatus, OperationType};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long the managers may be unavailable. The one that the client talks to may be rebooting.
+const MAX_OUTAGE: Duration = Duration::from_secs(600);
 
 /// Reports changed statuses, and ends them when it is dropped.
 pub struct Report {
@@ -50,4 +57,24 @@ impl Drop for Report {
     fn drop(&mut self) {
         self.context.frontend.show(Event::End);
     }
+}
+
+/// Shows the progress of an operation until `is_last` accepts its state, and returns that status.
+pub async fn follow(
+    r#type: OperationType,
+    name: &str,
+    is_last: fn(OperationState) -> bool,
+    context: &Context,
+) -> Result<OperationStatus> {
+    let request = InspectOperation { operation_type: r#type.to_string(), name: name.to_owned() };
+    let (mut watch, mut report) =
+        (Watch::new(&context.client, request.into(), MAX_OUTAGE), Report::new(context));
+    let last = watch.find(|status: OperationStatus| {
+        report.show(&status);
+        is_last(status.state).then_some(status)
+    });
+    last.await.map_err(|error| match error.is_not_found() {
+        true => Error::Stream(format!("{type} {name} was canceled, or its object was removed")),
+        false => error,
+    })
 }

@@ -62,6 +62,8 @@ pub struct Options {
     pub if_running: IfRunning,
     /// Whether to only report what would change.
     pub dry_run: bool,
+    /// The names of the generated secrets that get new content.
+    pub regenerate: Vec<String>,
     /// What the release records about its source.
     pub origin: Origin,
 }
@@ -220,6 +222,7 @@ impl Up<'_> {
         }
         for secret in &mut request.generated_secrets {
             secret.show = options.origin.shown_passwords.contains_key(&secret.spec.name);
+            secret.regenerate = options.regenerate.contains(&secret.spec.name);
         }
         if let Some(source) = &mut request.release_source {
             source.clone_from(&options.origin.text);
@@ -363,7 +366,7 @@ pub async fn prepare(
 
 /// Has the managers create a project's missing networks, secrets and configs, in a deployment without
 /// services.
-pub async fn create_objects(project: &Project, mut facts: Facts, context: &Context) -> Result<Application> {
+async fn create_objects(project: &Project, mut facts: Facts, context: &Context) -> Result<Application> {
     let deployments = Deployments::new(&project.name, context).with_files(project);
     let submit = async || {
         let mut generation = deployments.generation().await?;

@@ -6,7 +6,7 @@ use crate::deployment::IfRunning;
 use crate::error::{Error, Result};
 use crate::event::{Event, Frontend};
 use crate::json::JsonPath;
-use crate::{catalog, from_source, lifecycle, releases, removal, up};
+use crate::{addon, catalog, from_source, lifecycle, releases, removal, up};
 use gantry_client::build_progress::{self, BuildProgress, FAILURE_TAIL_LINES, Update};
 use gantry_client::host::Host;
 use gantry_endpoints::worker::{self, Action, Request, SOCKET};
@@ -61,6 +61,15 @@ async fn perform(name: String, action: Action, context: &Context) -> Result<()> 
             Ok(())
         }
         Action::Install { source, variables } => catalog::install(&source, &name, &variables, context).await,
+        Action::UpdateAddon { variables: values, rebuild } => {
+            addon::update(&name, &addon::Update { values, rebuild, confirmed: false }, context).await
+        }
+        Action::RotatePassword => addon::password::rotate(&name, context).await,
+        Action::CopyAddon { source, time } => {
+            let time = time.map(|it| it.parse()).transpose();
+            let time = time.map_err(|error| Error::invalid(format!("invalid time: {error}")))?;
+            addon::restore::copy(&source, &name, time, &BTreeMap::new(), context).await
+        }
         Action::Catalog { source } => catalog::add(name, &source, context).await,
     }
 }

@@ -23,6 +23,7 @@ pub use tracker_client::TrackerClient;
 
 use crate::error::{Error, Result};
 use crate::rpc::stream::StreamHandler;
+use gantry_model::backup::ArchiveAssignment;
 use gantry_model::cluster_volume::{CsiArguments, CsiOperation, CsiOutcome};
 use gantry_model::http_ingress::{HttpIngressService, application};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
@@ -30,6 +31,7 @@ use gantry_model::image_transfer::Transfer;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
+use gantry_model::member::HealthReport;
 use gantry_model::network::Network;
 use gantry_model::node::{Connectivity, NodeDescription};
 use gantry_model::overlay::{OverlayState, Transport};
@@ -140,6 +142,10 @@ pub trait Executor: Send + Sync + 'static {
     /// Starts this node's work on standby copies in the background, and deletes the copies that are no longer
     /// assigned. The agent skips the call for an assignment loaded from disk.
     fn follow_standbys(&self, _standbys: &[StandbyAssignment], _client: &MoveClient) {}
+
+    /// Records the archives of this node's services, and serves those on S3. The agent calls this method
+    /// before it prepares tasks.
+    fn follow_archives(&self, _archives: &[ArchiveAssignment]) {}
 
     /// Sets standby copies aside, and unmounts cluster volumes. Called when the node leaves the cluster.
     async fn abandon_volumes(&self) {}
@@ -340,9 +346,13 @@ pub trait TaskController: Send + Sync {
         std::future::pending().await
     }
 
-    /// Waits until the role that a member's health check reports differs from `known`, and returns the new
-    /// role.
-    async fn next_role(&self, _known: &str) -> String {
+    /// Waits until the role or the report of a member's health check differs from the known one, and returns
+    /// both.
+    async fn next_health(
+        &self,
+        _role: &str,
+        _report: Option<&HealthReport>,
+    ) -> (String, Option<Box<HealthReport>>) {
         std::future::pending().await
     }
 

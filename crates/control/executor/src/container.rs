@@ -185,7 +185,7 @@ pub fn request(
         .filter(|mount| !mount.is_cluster())
         .map(|mount| gantry_api::config::mount(mount, ReadOnlyDepth::All));
     let sockets = spec.host.iter().flat_map(|options| &options.api_sockets);
-    let sockets = sockets.map(|target| Ok(api_socket(socket.ok_or(SpecError::NoSocket)?, target)));
+    let sockets = sockets.map(|target| Ok(bind_mount(socket.ok_or(SpecError::NoSocket)?, target, true)));
     let mounts = host.mounts.into_iter().map(Ok).chain(mounts.map(|mount| mount.map_err(SpecError::from)));
     Ok(CreateRequest {
         name: Some(container_name(context)),
@@ -269,16 +269,18 @@ pub fn outline_of_mount(mount: &Mount) -> Result<ContainerMount, gantry_api::con
     gantry_api::config::mount(&Mount { source, ..mount.clone() }, ReadOnlyDepth::All)
 }
 
-fn api_socket(socket: &Path, target: &str) -> ContainerMount {
+/// Describes a bind mount of a path that exists.
+pub(crate) fn bind_mount(source: &Path, destination: &str, rw: bool) -> ContainerMount {
+    let path = source.to_string_lossy().into_owned();
     ContainerMount {
-        destination: target.to_owned(),
+        destination: destination.to_owned(),
         source: MountSource::Bind {
-            path: socket.to_string_lossy().into_owned(),
+            path,
             create: false,
             non_recursive: false,
             read_only: ReadOnlyDepth::All,
         },
-        rw: true,
+        rw,
         mode: String::new(),
         propagation: Propagation::default(),
         hidden: false,

@@ -5,6 +5,7 @@ mod readiness;
 mod route_ports;
 mod volumes;
 
+use crate::archive::Archives;
 use crate::container::{self, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError};
 use crate::failure::Failure;
 use crate::init_containers::{self, InitContainers};
@@ -21,6 +22,7 @@ use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Po
 use gantry_model::error::chain;
 use gantry_model::function::Function;
 use gantry_model::id::ContainerId;
+use gantry_model::member::HealthReport;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, Hooks, Lifecycle, RestartCondition};
 use gantry_model::task::{ClosedPorts, FirstStart, TaskCondition, TaskContainerStatus};
@@ -42,6 +44,7 @@ pub(crate) struct Controller {
     own_networks: OwnNetworks,
     http_ingress: Arc<HttpIngress>,
     run_logs: RunLogs,
+    archives: Archives,
     context: TaskContext,
     /// Cached container ID, which avoids searching all containers.
     known: Mutex<Option<ContainerId>>,
@@ -99,6 +102,7 @@ impl Controller {
         own_networks: OwnNetworks,
         http_ingress: Arc<HttpIngress>,
         run_logs: RunLogs,
+        archives: Archives,
         context: TaskContext,
     ) -> Self {
         let (known, creating, calls, said_goodbye, has_run, is_abandoned, is_prepared) = Default::default();
@@ -108,6 +112,7 @@ impl Controller {
             own_networks,
             http_ingress,
             run_logs,
+            archives,
             was_ready: AtomicBool::new(context.task.running_at.is_some()),
             context,
             known,
@@ -212,6 +217,12 @@ impl Controller {
     fn role<'v>(&self, view: &'v ContainerView) -> &'v str {
         let health = view.state.health.as_ref().filter(|_| self.context.task.member.is_some());
         health.and_then(|health| health.role()).unwrap_or_default()
+    }
+
+    /// Returns what else a member's latest health check reports.
+    fn report(&self, view: &ContainerView) -> Option<Box<HealthReport>> {
+        let health = view.state.health.as_ref().filter(|_| self.context.task.member.is_some())?;
+        health.report().map(Box::new)
     }
 
     fn lifecycle(&self) -> Lifecycle {
@@ -450,6 +461,9 @@ impl Controller {
             if let MountSource::Image { name, .. } = &mount.source {
                 self.images.ensure_mounted(name, spec).await?;
             }
+        }
+        if self.context.task.has_archive() {
+            self.archives.attach(&self.context.task.service_id, &mut request).await;
         }
         if self.function()?.is_some() {
             request = functions::host(request);
@@ -718,13 +732,18 @@ impl TaskController for Controller {
         std::future::pending().await
     }
 
-    async fn next_role(&self, known: &str) -> String {
+    async fn next_health(
+        &self,
+        role: &str,
+        report: Option<&HealthReport>,
+    ) -> (String, Option<Box<HealthReport>>) {
         let id = self.context.task.member.as_ref().and_then(|_| self.view()).map(|view| view.id);
+        let differs =
+            |view: &ContainerView| self.role(view) != role || self.report(view).as_deref() != report;
         if let Some(id) = id
-            && let Ok(view) =
-                self.engine.containers.wait_until(id.as_str(), |view| self.role(view) != known).await
+            && let Ok(view) = self.engine.containers.wait_until(id.as_str(), differs).await
         {
-            return self.role(&view).to_owned();
+            return (self.role(&view).to_owned(), self.report(&view));
         }
         std::future::pending().await
     }
@@ -754,6 +773,7 @@ impl TaskController for Controller {
             hostname: view.spec.hostname.clone(),
             volumes: self.volumes(&view).await,
             role: self.role(&view).to_owned(),
+            report: self.report(&view),
             closed_ports: None,
             output: None,
         })

@@ -17,7 +17,7 @@ use gantry_model::container::{
     ContainerStatus, HealthCheck, HealthTest, MountSource, ProcessConfig, Seccomp, Security, SecurityOptions,
     VolumesFrom,
 };
-use gantry_model::id::ContainerId;
+use gantry_model::id::{ContainerId, TaskId};
 use gantry_model::service::InitContainer;
 use gantry_model::task::Task;
 use std::collections::BTreeMap;
@@ -30,6 +30,11 @@ const SUFFIX: &str = ".init";
 /// Returns the ID of the task that owns a container, given the value of its [`LABEL_TASK_ID`].
 pub fn task_id(label: &str) -> &str {
     label.split_once(SUFFIX).map_or(label, |(task, _)| task)
+}
+
+/// Returns the value of [`LABEL_TASK_ID`] for a container that prepares the data of a task's main container.
+pub(crate) fn label(task: &TaskId, index: usize) -> String {
+    format!("{task}{SUFFIX}{index}")
 }
 
 /// The init containers of one task.
@@ -52,7 +57,7 @@ impl<'a> InitContainers<'a> {
     }
 
     fn label(self, index: usize) -> String {
-        format!("{}{SUFFIX}{index}", self.task.id)
+        label(&self.task.id, index)
     }
 
     fn find(self, index: usize) -> Option<ContainerId> {

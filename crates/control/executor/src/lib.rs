@@ -14,7 +14,7 @@
 //!   volumes between nodes.
 //! - `cluster_volumes` calls CSI drivers.
 //! - `operation` runs the steps of plans, and [`restic`] reads and writes backups. [`image_backup`] does
-//!   so for images without a registry.
+//!   so for images without a registry. `archive` lets containers write their own backups.
 //! - [`faults`] runs fault injectors.
 //!
 //! # Invariants
@@ -34,6 +34,7 @@
 //! assert_eq!(environment(&assigned), ["DOCKER_RESOURCE_GPU=GPU-45cbf7b3"]);
 //! ```
 
+mod archive;
 pub mod attachments;
 pub mod certificates;
 mod cluster_volumes;
@@ -143,6 +144,7 @@ pub struct NodeExecutor {
     volume_moves: VolumeMoves,
     standbys: Standbys,
     csi_drivers: cluster_volumes::Drivers,
+    archives: archive::Archives,
 }
 
 impl NodeExecutor {
@@ -168,6 +170,7 @@ impl NodeExecutor {
             clients,
             own_networks: Arc::default(),
             csi_drivers: cluster_volumes::Drivers::default(),
+            archives: archive::Archives::default(),
         }
     }
 }
@@ -295,7 +298,15 @@ impl Executor for NodeExecutor {
         }
         let own = OwnNetworks { networks: Arc::clone(&self.networks), known: Arc::clone(&self.own_networks) };
         let images = Arc::clone(&self.puller);
-        Arc::new(Controller::new(engine, images, own, Arc::clone(&self.http_ingress), run_logs, task))
+        Arc::new(Controller::new(
+            engine,
+            images,
+            own,
+            Arc::clone(&self.http_ingress),
+            run_logs,
+            self.archives.clone(),
+            task,
+        ))
     }
 
     fn set_image_tracker(&self, tracker: Option<TrackerClient>) {
@@ -335,6 +346,10 @@ impl Executor for NodeExecutor {
 
     fn follow_standbys(&self, standbys: &[StandbyAssignment], client: &MoveClient) {
         self.standbys.follow(standbys, client);
+    }
+
+    fn follow_archives(&self, archives: &[gantry_model::backup::ArchiveAssignment]) {
+        self.archives.follow(archives, &self.engine.config().run_dir);
     }
 
     async fn abandon_volumes(&self) {

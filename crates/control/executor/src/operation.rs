@@ -1,5 +1,6 @@
 //! Runs a step of a plan: a command in a replica's container, or a backup or restore of its volumes.
 
+mod archive;
 mod host_path;
 mod snapshot;
 mod space;
@@ -86,6 +87,13 @@ enum StepError {
     Spec(#[from] crate::container::SpecError),
     #[error("the step was interrupted")]
     Join(#[from] tokio::task::JoinError),
+    #[error(
+        "the container started without the current archive. Make sure that the destination is available on its \
+         node, and run `gantry service update --force {0}`"
+    )]
+    NoArchive(String),
+    #[error(transparent)]
+    Archive(#[from] crate::archive::ArchiveError),
     #[error("the backup command printed nothing")]
     EmptyDump,
     #[error("failed to transfer the dump")]
@@ -157,7 +165,13 @@ impl OperationController {
         let report = |output: OperationOutput| _ = self.output.set(output);
         let report_size = |bytes: u64| report(OperationOutput::SavedBytes(bytes));
         match &self.operation.kind {
-            OperationKind::Run(command) => self.run_command(&self.container()?, &[command]).await,
+            OperationKind::Run(command) => {
+                let container = self.container()?;
+                if self.context.task.spec.container_spec.is_some() {
+                    self.engine.containers.rewrite_files(&container.id, &self.files()?)?;
+                }
+                self.run_command(&container, &[command]).await
+            }
             // A job has the controller of an ordinary task.
             OperationKind::Job(_) => Err(StepError::NoContainer),
             OperationKind::ClearVolumes => {
@@ -180,7 +194,10 @@ impl OperationController {
                 self.back_up_volumes(Some(id), false).await.map(report_size)
             }
             OperationKind::Backup(BackupSource { id, command: Some(command) }) => {
-                self.back_up_dump(id, command).await.map(report_size)
+                match self.operation.archive_restore_command {
+                    Some(_) => Box::pin(self.back_up_to_archive(id, command)).await.map(report_size),
+                    None => self.back_up_dump(id, command).await.map(report_size),
+                }
             }
             OperationKind::BackupFiles(id) => {
                 let (restic, mounts) = (self.restic()?, self.bind_mounts()?);
@@ -223,6 +240,9 @@ impl OperationController {
                         .get(LABEL_SERVICE_ID)
                         .is_some_and(|id| id == task.service_id.as_str())
                 })?;
+                if let Some(command) = &self.operation.archive_restore_command {
+                    return Box::pin(self.stage_from_archive(backup, command, &data, restore)).await;
+                }
                 for added in self.download(backup, replica_source(task.slot), &data, restore).await? {
                     self.stage_current(&added, restore).await?;
                 }
@@ -275,6 +295,11 @@ impl OperationController {
 
     fn container(&self) -> Result<ContainerView> {
         find(&self.engine, &self.operation.host).ok_or(StepError::NoContainer)
+    }
+
+    /// Returns the secrets and configs of the operation's task.
+    fn files(&self) -> Result<Vec<gantry_engine::InjectedFile>> {
+        Ok(crate::container::request(&self.context, None, |name| Ok(name.to_owned()))?.files)
     }
 
     fn restic(&self) -> Result<Restic> {

@@ -98,6 +98,13 @@ impl Snapshot {
         self.tag(ORIGIN_TAG).unwrap_or_default()
     }
 
+    /// Returns the ID of the cluster that the snapshot comes from, if it is one that may be a part of a path.
+    pub fn cluster(&self) -> &str {
+        self.tag(CLUSTER_TAG)
+            .filter(|id| id.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+            .unwrap_or("unknown")
+    }
+
     fn tag(&self, prefix: &str) -> Option<&str> {
         self.tags.iter().find_map(|tag| tag.strip_prefix(prefix))
     }
@@ -165,7 +172,7 @@ impl Restic {
 
     /// Fails on a node where the directory is an empty mount point or a local directory. Backups there would
     /// be lost with the node.
-    fn check_shared(&self) -> Result<()> {
+    pub(crate) fn check_shared(&self) -> Result<()> {
         let root = Path::new(&self.0.root);
         match root.is_absolute() && !root.join("cluster/config").exists() {
             true => Err(ResticError::NotShared(self.0.root.clone())),

@@ -16,7 +16,7 @@
 //! - `planning`: [`affinity`], [`plan`](mod@plan), [`reservation`], [`subnet`].
 //! - `views`: [`assignment`](mod@assignment), [`silence`], [`status`], [`usage`].
 //! - `workloads`: [`application`], [`autoscaler`], [`fault`], [`job`], [`live_migration`], [`schedule`].
-//! - `stateful`: [`backup`], [`member`], [`plan_spec`].
+//! - `stateful`: [`addon`], [`backup`], [`member`], [`plan_spec`].
 //! - `storage`: [`cluster_volume`], [`volume`], [`volume_move`], [`volume_standby`].
 //! - `images`: [`image_distribution`].
 //! - `monitoring`: [`history`], [`logs`], [`notification`].
@@ -75,7 +75,7 @@ pub use nodes::{
 pub use planning::{affinity, plan, reservation, subnet};
 pub use requests::{edit, error, find, kinds, reserved_ports, validate, write};
 pub use security::{acme, revocation};
-pub use stateful::{backup, member, plan_spec, recovery};
+pub use stateful::{addon, backup, member, plan_spec, recovery};
 pub use storage::{cluster_volume, volume, volume_move, volume_standby};
 pub use store::{change, ids, index, init, object, resource, settings, state};
 pub use tenancy::{offer, qos_class, team};

@@ -1,5 +1,6 @@
 //! The members, plans and backups of stateful services.
 
+pub mod addon;
 pub mod backup;
 pub mod member;
 pub mod plan_spec;

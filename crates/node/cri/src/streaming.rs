@@ -19,7 +19,7 @@ mod urls;
 
 pub use urls::TooManyRequests;
 
-pub use port_forward::Destination;
+pub use gantry_engine::port_forward::Destination;
 
 use bytes::Bytes;
 use gantry_engine::{Containers, Processes};

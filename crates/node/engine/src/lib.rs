@@ -65,6 +65,7 @@ mod log_driver;
 mod monitor;
 mod plugins;
 pub mod pod;
+pub mod port_forward;
 mod processes;
 mod quota;
 mod record;

@@ -213,6 +213,11 @@ impl Health {
         let role = output.lines().rev().find_map(|line| line.trim().strip_prefix("role="));
         role.filter(|role| gantry_model::member::is_valid_role(role))
     }
+
+    /// Returns what else the last health check that ran to its end has reported.
+    pub fn report(&self) -> Option<gantry_model::member::HealthReport> {
+        gantry_model::member::HealthReport::parse(&self.log.iter().rfind(|it| it.exit_code >= 0)?.output)
+    }
 }
 
 /// The result of a health check.

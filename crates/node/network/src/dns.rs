@@ -425,6 +425,7 @@ mod tests {
             addresses: vec![address(n)],
             node_address: address(0),
             names: vec![format!("name{n:05}")],
+            is_lost: None,
         };
         (1..=count).map(|n| endpoint(n).into()).collect()
     }

@@ -7,6 +7,7 @@
 mod cluster;
 mod dns_supervision;
 mod forwarding;
+mod lost_members;
 mod monitor;
 mod probing;
 mod subnets;

@@ -1,5 +1,6 @@
 //! The routing table. Paths are matched after the API version prefix has been stripped.
 
+mod addons;
 mod alerts;
 mod applications;
 mod auth;
@@ -44,6 +45,7 @@ mod nodes;
 mod operations;
 mod plans;
 mod plugins;
+mod port_forward;
 mod qos_classes;
 mod quotas;
 mod registry;
@@ -102,6 +104,7 @@ pub fn router(daemon: Arc<Daemon>, stop: CancellationToken) -> Router {
 fn cluster_routes() -> Routes {
     Routes::default()
         .merge(applications::routes())
+        .merge(addons::routes())
         .merge(swarm::routes())
         .merge(nodes::routes())
         .merge(alerts::routes())
@@ -134,6 +137,7 @@ fn table() -> Routes {
         .merge(system::routes())
         .merge(containers::routes())
         .merge(exec::routes())
+        .merge(port_forward::routes())
         .merge(host_actions::routes())
         .merge(images::routes())
         .merge(build::routes())

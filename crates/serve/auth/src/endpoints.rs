@@ -64,6 +64,7 @@ const TABLE: &[(&str, Requirement)] = &[
         On(Exec, ResourceParam::Exec),
     ),
     ("GET /gantry/containers/{id}/bundle", On(Exec, ResourceParam::Container)),
+    ("POST /gantry/containers/{id}/forward", On(Exec, ResourceParam::Container)),
     ("POST /containers/{id}/update", Handler),
     ("* /containers/{id}/rename /containers/{id}/{alias}", On(Update, ResourceParam::Container)),
     ("DELETE /containers/{id}", On(Delete, ResourceParam::Container)),
@@ -124,8 +125,10 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/services/{id}/members/{member}/replace", On(Update, ResourceParam::Service)),
     ("POST /gantry/services/{id}/backups/confirm", On(Update, ResourceParam::Service)),
     ("POST /gantry/services/{id}/backups/verify", On(Operate, ResourceParam::Service)),
-    // The backups may be those of a removed service that had the same name.
-    ("POST /gantry/services/{id}/restore", Everything),
+    // The handler checks whose backup it is.
+    ("POST /gantry/services/{id}/restore", On(Update, ResourceParam::Service)),
+    ("GET /gantry/addons /gantry/addons/{name}", Any(Read, Kind::Service)),
+    ("POST /gantry/addons/{name}/url", Any(Exec, Kind::Container)),
     ("POST /gantry/backups/init /gantry/backups/recover /gantry/backups/recovery", Everything),
     ("GET /tasks/{id}", On(Read, ResourceParam::Task)),
     ("GET /tasks/{id}/logs", On(Logs, ResourceParam::Task)),

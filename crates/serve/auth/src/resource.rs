@@ -86,6 +86,11 @@ impl Resource {
         )
     }
 
+    /// Returns the attributes that stand for all containers of a service, by its team and application.
+    pub fn containers_of(service: &Service) -> Self {
+        Self { kind: Kind::Container, ..Self::service(service) }
+    }
+
     /// Returns the authorization attributes of a secret or config.
     pub fn data(kind: Kind, id: &str, spec: &DataSpec) -> Self {
         Self::new(kind_of_data(kind, spec), id, &spec.name, &spec.labels)

@@ -115,6 +115,9 @@ fn admit(principal: &Principal, request: &DeployRequest) -> Result<Option<Arc<st
         Action::Down { .. } => "down",
         Action::Templates => "templates",
         Action::Install { .. } => "install",
+        Action::UpdateAddon { .. } => "update",
+        Action::RotatePassword => "rotate-password",
+        Action::CopyAddon { .. } => "restore",
         Action::Catalog { .. } => "catalog",
     };
     principal.audit_event.is_about(verb, "application", &request.name);

@@ -110,7 +110,11 @@ impl Jail {
         action: Action,
         credentials: Option<String>,
     ) -> io::Result<BoxStream<'static, Event>> {
-        if matches!(action, Action::Install { .. } | Action::Checkout(_)) {
+        use Action::{Checkout, CopyAddon, Install, RotatePassword, UpdateAddon};
+        if matches!(
+            action,
+            Install { .. } | Checkout(_) | UpdateAddon { .. } | RotatePassword | CopyAddon { .. }
+        ) {
             self.create_dir(TMP)?;
         }
         // Adding a catalog deploys nothing, and needs `git` or the directory that an administrator names.

@@ -198,6 +198,8 @@ pub const GROUPS: &[Group] = &[
             "How the members of a new service start: `parallel` (default), or `ordered` for one at a time"),
         label("gantry.stateful.max-unavailable", &["stateful.max-unavailable"], "2",
             "Disruption budget: Gantry stops no further member while this many are not ready. Default: 1"),
+        label("gantry.stateful.fast-failover", &["stateful.fast-failover"], "true",
+            "When a member's node is lost, make all connections to the member fail at once. Default: `false`"),
         label("gantry.stateful.seeds", &["stateful.seeds"], "192.0.2.10,192.0.2.11",
             "Seeds in another cluster. A new service with these joins them instead of bootstrapping"),
         label("gantry.stateful.after-bootstrap", &["stateful.after-bootstrap"], "create-cluster",
@@ -233,6 +235,9 @@ pub const GROUPS: &[Group] = &[
             "Shell command that prints a dump. Default: stop each replica briefly and copy its volumes"),
         label("gantry.backup.restore-command", &["backup.restore-command"], "pg_restore -c -1 -d app",
             "Shell command that reads a dump from its standard input. Required with `command`"),
+        label("gantry.backup.archive", &["backup.archive"], "true",
+            "Give the containers an archive for their own backups and log, so that they can be restored to any time. \
+             Requires `command` and `restore-command`"),
         label("gantry.backup.include-binds", &["backup.include-binds"], "/var/lib/app",
             "Mount points of bind mounts to back up although their source is outside the project directory"),
         label("gantry.backup.exclude-binds", &["backup.exclude-binds"], "/media",

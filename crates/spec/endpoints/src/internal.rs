@@ -17,6 +17,14 @@ endpoints! {
     /// the connection carries the tunneled traffic.
     ConnectToDashboard: POST "/gantry/dashboard/connect" {} -> 101 Empty;
 
+    /// Connects to a TCP port of a container on this node. The request must have the `Upgrade: tcp` header.
+    ForwardPort: POST "/gantry/containers/{id}/forward" {
+        /// The name or ID of the container.
+        id: String,
+        /// The port in the container.
+        port: Option<i64>,
+    } -> 101 Empty;
+
     /// Revokes a dashboard session that was terminated on another manager.
     EndDashboardSession: POST "/gantry/dashboard/end" {
         /// The ID of the session.

@@ -7,7 +7,7 @@
 //!
 //! # Modules
 //!
-//! - Workloads: [`applications`], [`jobs`], [`plans`], [`schedulers`], [`images`].
+//! - Workloads: [`applications`], [`addons`], [`jobs`], [`plans`], [`schedulers`], [`images`].
 //! - Administration: [`auth`], [`cluster`], [`node`], [`resources`], [`monitoring`], [`logs`], [`faults`].
 //! - Unstable endpoints for Gantry's own components: [`internal`].
 //! - Body formats and the API document: [`content`], [`openapi`].
@@ -25,6 +25,7 @@
 #[macro_use]
 mod endpoint;
 
+pub mod addons;
 pub mod applications;
 pub mod auth;
 pub mod cluster;

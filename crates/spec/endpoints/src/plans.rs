@@ -76,6 +76,9 @@ endpoints! {
         from: Option<String>,
         /// The name of the destination. Defaults to the one that the cluster backs up to.
         destination: Option<String>,
+        /// For a service with an archive, the time to restore to in RFC 3339 format, or `latest`. Defaults to
+        /// the end of the named backup, or else to `latest`.
+        time: Option<String>,
         /// Whether to only choose the backup.
         dry_run: bool,
     } -> 200 Json<BackupView>;

@@ -75,6 +75,27 @@ pub enum Action {
         #[serde(default)]
         variables: BTreeMap<String, String>,
     },
+    /// Changes the parameters of an add-on.
+    #[serde(rename = "update-addon")]
+    UpdateAddon {
+        /// The parameters that change.
+        #[serde(default)]
+        variables: BTreeMap<String, String>,
+        /// Whether to build its images again, with the latest packages.
+        #[serde(default)]
+        rebuild: bool,
+    },
+    /// Gives an add-on a new password.
+    #[serde(rename = "rotate-password")]
+    RotatePassword,
+    /// Restores the backups of an add-on into a new add-on.
+    #[serde(rename = "copy-addon")]
+    CopyAddon {
+        /// The name of the original.
+        source: String,
+        /// The time in RFC 3339 format. The default is the latest state.
+        time: Option<String>,
+    },
     /// Adds or updates a catalog.
     Catalog {
         /// A Git URL, `oci://REFERENCE` or directory.

@@ -23,6 +23,7 @@
 //! # Ok::<(), gantry_resources::FieldError>(())
 //! ```
 
+pub mod addon;
 pub mod application;
 pub mod backup_config;
 pub mod backup_history;

@@ -1,10 +1,10 @@
 //! Snapshots of an application's data, which `gantry rollback --with-data` returns to.
 
-use gantry_model::id::NodeId;
+use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An application's data as it was before a release was deployed. The nodes keep the copies, and delete them
 /// without telling the managers.
@@ -20,6 +20,10 @@ pub struct DataSnapshot {
     pub is_set_aside: bool,
     /// The data on each node.
     pub nodes: BTreeMap<NodeId, NodeData>,
+    /// The services of the bound add-ons that have an archive.
+    pub addons: BTreeSet<ServiceId>,
+    /// The time to which a rollback restores them.
+    pub point_in_time: Option<Time>,
 }
 
 /// The part of an application's data that is on one node.

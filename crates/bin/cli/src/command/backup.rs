@@ -76,6 +76,9 @@ pub enum Backup {
         /// Origin of the backup [default: the current origin, or else the only one]
         #[arg(long, value_name = "ID")]
         origin: Option<String>,
+        /// For a service with an archive, the time to restore to, such as 2027-01-15T09:30:00Z or 10m
+        #[arg(long, value_parser = units::parse_time)]
+        time: Option<Timestamp>,
         #[command(flatten)]
         source: Source,
         /// Service name or ID
@@ -174,13 +177,29 @@ impl Backup {
                 detach,
                 force,
                 origin,
+                time,
                 source: Source { from, destination },
                 service,
                 backup,
             } => {
+                // The request after the question names the backup, which must not change the target.
+                let target = time.map(|it| it.to_string()).or(backup.is_none().then(|| "latest".to_owned()));
                 let request = |backup, origin, dry_run| {
-                    let (id, from, destination) = (service.clone(), from.clone(), destination.clone());
-                    context.client.call(RestoreBackup { id, backup, origin, from, destination, dry_run })
+                    let (id, from, destination, time) =
+                        (service.clone(), from.clone(), destination.clone(), target.clone());
+                    context.client.call(RestoreBackup {
+                        id,
+                        backup,
+                        origin,
+                        from,
+                        destination,
+                        time,
+                        dry_run,
+                    })
+                };
+                let describe = |backup: &BackupView| match time {
+                    Some(time) => format!("the state at {time:.0}"),
+                    None => describe(backup),
                 };
                 let mut chosen = request(backup, origin, !force).await?;
                 if !force {

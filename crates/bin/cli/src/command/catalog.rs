@@ -5,8 +5,8 @@ use crate::error::{Error, Result};
 use crate::syntax;
 use crate::table::{self, List, ListOptions};
 use clap::Subcommand;
-use gantry_deploy::catalog::template::Kind;
 use gantry_deploy::catalog::{Entry, Source, add, entries, find, install};
+use gantry_deploy::template::Kind;
 use gantry_endpoints::resources::{InspectResource, RemoveResource};
 use gantry_resources::Resource;
 use gantry_resources::catalog::Catalog as Stored;
@@ -97,7 +97,7 @@ fn show(Entry { name, template, source }: Entry, wants_file: bool) -> Result<()>
     if wants_file {
         let Source::File(file) = source else {
             return Err(Error::invalid(format!(
-                "to get the files of {name}, run `gantry addon create --no-deploy`"
+                "to get the Compose file of {name}, create an add-on and run `gantry addon export`"
             )));
         };
         table::out(&file);

@@ -1,20 +1,15 @@
 //! `gantry operation …`, and how other commands follow the operations that they start.
 
-use crate::client::Watch;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Subcommand;
-use gantry_deploy::report::Report;
+use gantry_deploy::report::follow;
 use gantry_endpoints::resources::{InspectOperation, ListOperations};
 use gantry_model::operation_status::{
     DEFAULT_NAME, OperationProgress, OperationState, OperationStatus, OperationType, ProgressUnit,
 };
-use std::time::Duration;
-
-/// How long the managers may be unavailable. The one that the client talks to may be rebooting.
-const MAX_OUTAGE: Duration = Duration::from_secs(600);
 
 /// Subcommands of `gantry operation`.
 #[derive(Debug, Subcommand)]
@@ -78,24 +73,6 @@ pub async fn wait_while_running(
     context: &Context,
 ) -> Result<OperationStatus> {
     follow(r#type, name, |state| state != OperationState::Running, context).await
-}
-
-async fn follow(
-    r#type: OperationType,
-    name: &str,
-    is_last: fn(OperationState) -> bool,
-    context: &Context,
-) -> Result<OperationStatus> {
-    let (mut watch, mut report) =
-        (Watch::new(&context.client, inspect(r#type, name).into(), MAX_OUTAGE), Report::new(context));
-    let last = watch.find(|status: OperationStatus| {
-        report.show(&status);
-        is_last(status.state).then_some(status)
-    });
-    last.await.map_err(|error| match error.is_not_found() {
-        true => Error::Stream(format!("{type} {name} was canceled, or its object was removed")),
-        false => error,
-    })
 }
 
 fn rows(operations: Vec<OperationStatus>) -> List {

@@ -63,7 +63,7 @@ const MAPS: [(&str, &str); 2] = [
     ),
     (
         "addons",
-        "Maps environment variables to the [add-ons](../guides/addons.md#connect-an-application) whose URLs they receive",
+        "Maps environment variables to the [add-ons](../guides/addons.md#connect-an-application) whose URLs they receive, or to `NAME.user` and `NAME.password`",
     ),
 ];
 

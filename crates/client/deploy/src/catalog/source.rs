@@ -1,10 +1,10 @@
 //! Downloads the templates of a catalog.
 
-use super::template::Template;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::remote;
 use crate::source::{Source, compose_file};
+use crate::template::Template;
 use gantry_resources::catalog::{Catalog, MAX_SIZE};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -414,10 +414,13 @@ impl Driver {
         let last = reports.get(&id).unwrap_or_default();
         let container = last.container_status.unwrap_or_default();
         let roles = async {
-            let mut known = container.role;
+            let (mut role, mut report) = (container.role, container.report);
             loop {
-                known = controller.next_role(&known).await;
-                update(&|status| status.container_status.get_or_insert_default().role.clone_from(&known));
+                (role, report) = controller.next_health(&role, report.as_deref()).await;
+                update(&|status| {
+                    let container = status.container_status.get_or_insert_default();
+                    (container.role, container.report) = (role.clone(), report.clone());
+                });
             }
         };
         let ports = async {

@@ -93,6 +93,7 @@ pub async fn clear(config: &AgentConfig) {
         tracing::warn!(%error, "failed to cancel volume moves");
     }
     config.executor.abandon_volumes().await;
+    config.executor.follow_archives(&[]);
     config.executor.learn_networks(&[]).await;
     config.executor.learn_http_ingress(HttpIngressUpdate::default()).await;
     let nothing = OverlayState {
@@ -137,6 +138,7 @@ impl Worker {
         {
             self.agent.shared.config.executor.learn_http_ingress(http_ingress).await;
         }
+        self.agent.shared.config.executor.follow_archives(&assignment.archives);
         // An assignment from disk may lack a copy that has been assigned since.
         if received.index > 0 {
             self.agent.shared.config.executor.follow_standbys(&assignment.standbys, &self.move_client);

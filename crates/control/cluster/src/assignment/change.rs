@@ -1,6 +1,7 @@
 //! Deltas between two assignments of a node. For example, adding one service to a network that already has a
 //! thousand services produces a delta with a single entry. This module performs no I/O.
 
+use gantry_model::backup::ArchiveAssignment;
 use gantry_model::cluster_volume::CsiOperation;
 use gantry_model::http_ingress::HttpIngressChange;
 use gantry_model::id::NodeId;
@@ -39,6 +40,9 @@ pub struct OwnChange {
     /// The full list of operations on cluster volumes, if it changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     csi_operations: Option<Vec<CsiOperation>>,
+    /// The full list of archives, if it changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archives: Option<Vec<ArchiveAssignment>>,
 }
 
 impl OwnChange {
@@ -54,6 +58,7 @@ impl OwnChange {
             volume_moves: (old.volume_moves != new.volume_moves).then(|| new.volume_moves.clone()),
             standbys: (old.standbys != new.standbys).then(|| new.standbys.clone()),
             csi_operations: (old.csi_operations != new.csi_operations).then(|| new.csi_operations.clone()),
+            archives: (old.archives != new.archives).then(|| new.archives.clone()),
         }
     }
 
@@ -75,6 +80,7 @@ impl OwnChange {
             volume_moves,
             standbys,
             csi_operations,
+            archives,
         } = assignment;
         self.tasks.apply(tasks);
         self.secrets.apply(secrets);
@@ -92,6 +98,9 @@ impl OwnChange {
         }
         if let Some(operations) = self.csi_operations {
             *csi_operations = operations;
+        }
+        if let Some(all) = self.archives {
+            *archives = all;
         }
     }
 }
@@ -202,6 +211,7 @@ mod tests {
                 addresses: vec![address(2 * n + 1)],
                 node_address: Ipv4Addr::LOCALHOST.into(),
                 names: vec![format!("task{n:05}")],
+                is_lost: None,
             })
         };
         let network = OverlayNetwork {

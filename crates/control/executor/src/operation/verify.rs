@@ -1,9 +1,9 @@
 //! Tries a backup out in a temporary copy of a replica's container.
 
 use super::{OperationController, PIPEFAIL, Result, StepError, is_bind};
-use crate::container::{self, LABEL_TASK_ID};
+use crate::container::LABEL_TASK_ID;
 use crate::controller::{is_unhealthy, last_check_output};
-use crate::{find, init_containers};
+use crate::init_containers;
 use gantry_engine::{ContainerView, CreateRequest, HealthStatus, MountPoint, RemoveOptions};
 use gantry_model::backup::replica_source;
 use gantry_model::container::{
@@ -30,10 +30,16 @@ impl OperationController {
         Verification { backup, restore_command, command }: &Verification,
     ) -> Result<()> {
         let (replica, id) = (self.container()?, self.context.task.id.as_str());
+        let from_archive = self.operation.archive_restore_command.as_ref();
+        let restore_command = restore_command.as_ref().filter(|_| from_archive.is_none());
         let mut saved = if restore_command.is_none() { self.data().await? } else { Vec::new() };
         // The copy gets volumes in place of host paths, and a volume cannot be a file.
         saved.retain(|mount| !is_bind(mount) || std::path::Path::new(&mount.source).is_dir());
-        let copy = self.create_copy(&replica, &saved).await?;
+        // The restore command needs the owner and mode that the image gives to an empty volume.
+        let stays_empty = if from_archive.is_some() { &[][..] } else { &saved };
+        let request = self.copy_request(&replica, stays_empty, "verify", id.to_owned())?;
+        let copy = init_containers::create(&self.engine, &self.creating, request).await??;
+        let copy = self.engine.containers.get(copy.as_str())?;
         let dump = match restore_command {
             Some(command) => Some((self.download_dump(backup).await?, command)),
             None => {
@@ -44,7 +50,9 @@ impl OperationController {
                     Some(MountPoint { destination: saved.destination.clone(), ..own.clone() })
                 };
                 let volumes = Vec::from_iter(copy.mounts.iter().filter_map(with_copy));
-                if !volumes.is_empty() {
+                if let Some(command) = from_archive {
+                    self.stage_from_archive(backup, command, &volumes, id).await?;
+                } else if !volumes.is_empty() {
                     self.download(backup, replica_source(self.context.task.slot), &volumes, id).await?;
                 }
                 for volume in volumes {
@@ -65,20 +73,28 @@ impl OperationController {
         }
     }
 
-    async fn create_copy(&self, replica: &ContainerView, saved: &[MountPoint]) -> Result<ContainerView> {
+    /// Returns the request for an [`isolated`] copy of a replica. With the task label `label`, the copy is
+    /// removed with its task, also after a crash.
+    pub(super) fn copy_request(
+        &self,
+        replica: &ContainerView,
+        saved: &[MountPoint],
+        purpose: &str,
+        label: String,
+    ) -> Result<CreateRequest> {
         let task = &self.context.task;
         let mut spec = isolated(replica.spec.clone(), &replica.mounts, saved);
-        // With this label, the copy is removed with its task, also after a crash.
-        spec.program.labels.insert(LABEL_TASK_ID.to_owned(), task.id.to_string());
-        let request = CreateRequest {
-            name: Some(format!("{}.verify.{}", task.service_name, task.id)),
+        spec.program.labels.insert(LABEL_TASK_ID.to_owned(), label);
+        spec.program
+            .env
+            .extend(self.operation.env.iter().filter(|it| it.starts_with("GANTRY_PLAN=")).cloned());
+        Ok(CreateRequest {
+            name: Some(format!("{}.{purpose}.{}", task.service_name, task.id)),
             spec,
             image_id: replica.image_id.map(|id| id.to_string()),
-            files: container::request(&self.context, None, |name| Ok(name.to_owned()))?.files,
+            files: self.files()?,
             ..CreateRequest::default()
-        };
-        let id = init_containers::create(&self.engine, &self.creating, request).await??;
-        Ok(self.engine.containers.get(id.as_str())?)
+        })
     }
 
     async fn await_healthy(&self, copy: &ContainerView) -> Result<()> {
@@ -102,11 +118,16 @@ impl OperationController {
         if is_unhealthy(&view) { Err(StepError::CopyUnhealthy(last_check_output(&view))) } else { Ok(()) }
     }
 
-    /// Removes the copy and its volumes, if there is one.
+    /// Removes the copies and their volumes, if there are any.
     pub(super) async fn remove_copy(&self) -> Result<()> {
-        let (_creating, id) = (self.creating.lock().await, &self.context.task.id);
-        self.engine.volumes.discard_staged(id.as_str());
-        let Some(copy) = find(&self.engine, id) else { return Ok(()) };
+        let id = self.context.task.id.as_str();
+        self.engine.volumes.discard_staged(id);
+        self.remove_container(&self.restorer_label()).await.and(self.remove_container(id).await)
+    }
+
+    pub(super) async fn remove_container(&self, label: &str) -> Result<()> {
+        let _creating = self.creating.lock().await;
+        let Some(copy) = self.engine.containers.labelled(LABEL_TASK_ID, label) else { return Ok(()) };
         let options = RemoveOptions { force: true, volumes: true, link: false };
         Ok(self.engine.containers.remove(copy.id.as_str(), options).await?)
     }

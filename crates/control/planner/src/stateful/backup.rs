@@ -10,7 +10,8 @@ use crate::plan_spec::{BACKUP, BackupSpec, CHECK, VERIFY};
 use crate::state::State;
 use crate::{member, volume};
 use gantry_model::backup::{
-    BackupCoverage, BackupHealth, BackupRef, BackupView, DUMP, FILES, Repository, replica_source,
+    ArchiveAssignment, BackupCoverage, BackupHealth, BackupRef, BackupView, DUMP, FILES, Repository,
+    RestoreTarget, replica_source,
 };
 use gantry_model::container::{Mount, clean_path};
 use gantry_model::digest::Digest;
@@ -21,6 +22,7 @@ use gantry_model::service::{LABEL_STACK, Service, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::is_below;
 use gantry_model::team::{set_team, team_of};
+use gantry_model::time::Time;
 use gantry_resources::backup_config::{BackupConfig, BackupStatus, NAME, repository_path};
 use gantry_resources::backup_history::{BackupHistory, OriginState};
 use gantry_resources::volume::Volume;
@@ -46,11 +48,45 @@ pub fn history<'s>(state: &'s State, service: &Service) -> Option<&'s BackupHist
     Some(state.resources().get::<BackupHistory>(&repository_path(&service.spec))?.spec)
 }
 
+/// Returns whether a service's backups are in an archive.
+pub fn has_archive(state: &State, service: &Service) -> bool {
+    settings(state, service).is_some_and(|spec| spec.has_archive)
+}
+
+/// Returns the archive of a task's service, if the task's container gets it. Admission has checked the
+/// service's current spec, which may differ from the task's.
+pub(crate) fn archive(state: &State, task: &Task) -> Option<ArchiveAssignment> {
+    let service =
+        state.service(&task.service_id).filter(|it| task.has_archive() && has_archive(state, it))?;
+    let mut repository = destination(state)?.repository(repository_path(&service.spec));
+    repository.cluster = state.cluster()?.cluster.id.to_string();
+    // A drill must not change the archive of the cluster that still runs.
+    repository.read_only |= state.is_recovering();
+    Some(ArchiveAssignment { service_id: service.id.clone(), repository })
+}
+
 /// Returns the latest complete backup of a service's current origin.
 pub(crate) fn latest(state: &State, service: &Service) -> Option<BackupRef> {
     let history = history(state, service)?;
     let (origin, id) = (history.origin.clone(), history.latest()?.id.clone());
-    Some(BackupRef { destination: NAME.to_owned(), repository: repository_path(&service.spec), origin, id })
+    let (destination, repository) = (NAME.to_owned(), repository_path(&service.spec));
+    Some(BackupRef { destination, repository, origin, id, target: RestoreTarget::Latest })
+}
+
+/// Returns the backup of a service's current origin from which to restore its archive to `time`.
+pub(crate) fn at(state: &State, service: &Service, time: Time) -> Option<BackupRef> {
+    let complete = history(state, service)?.backups.iter().filter(|it| it.is_complete);
+    let id = preceding(complete.map(|it| (it.time, &it.id)), time)?.clone();
+    Some(BackupRef { id, target: RestoreTarget::Time(time), ..latest(state, service)? })
+}
+
+/// Returns the ID of the last of `backups` that began before `time`. Without one, returns the first, because
+/// the archive may reach back further than the list.
+pub fn preceding<'b>(
+    backups: impl Iterator<Item = (Time, &'b String)> + Clone,
+    time: Time,
+) -> Option<&'b String> {
+    backups.clone().filter(|(began, _)| *began <= time).max().or_else(|| backups.min()).map(|(_, id)| id)
 }
 
 /// Returns whether a service's latest backup is much smaller than earlier ones.

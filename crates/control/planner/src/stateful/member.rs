@@ -6,9 +6,10 @@
 use crate::allocator::host_of;
 use crate::index::{is_live, is_placed};
 use crate::state::State;
-use crate::status::serves;
+use crate::status::{answers, serves};
+use gantry_model::id::NodeId;
 use gantry_model::member::{
-    Member, MemberAddresses, MemberInfo, MemberView, PRIMARY, Reservation, StartReason,
+    HealthReport, Member, MemberAddresses, MemberInfo, MemberView, PRIMARY, Reservation, StartReason,
 };
 use gantry_model::node::{Availability, Node};
 use gantry_model::service::Service;
@@ -160,6 +161,22 @@ pub fn blocked_drains<'s>(
     drained.filter_map(|(slot, _)| Some((slot, budget_obstacle(state, service, slot)?)))
 }
 
+/// Returns what the health check of each running member reports, even if it fails.
+pub fn reports<'s>(state: &'s State, service: &Service) -> BTreeMap<u64, &'s HealthReport> {
+    let tasks = state.tasks_of_service(&service.id).filter(|it| is_live(it) && answers(state, &it.node_id));
+    tasks.filter_map(|task| Some((task.slot, task.report()?))).collect()
+}
+
+/// Returns a node that has several members of a service, and their names. Returns `None` if the cluster has
+/// too few nodes to avoid that.
+pub fn shared_node<'s>(state: &State, service: &'s Service) -> Option<(&'s NodeId, Vec<String>)> {
+    let mut by_node: BTreeMap<&NodeId, Vec<String>> = BTreeMap::new();
+    for member in service.members.iter().filter(|it| !it.node_id.is_empty()) {
+        by_node.entry(&member.node_id).or_default().push(name(service, member.slot));
+    }
+    by_node.into_iter().find(|(_, names)| names.len() > 1 && state.nodes().len() >= service.members.len())
+}
+
 /// Returns the API representation of a service's members.
 pub fn views(state: &State, service: &Service) -> Vec<MemberView> {
     let (ready, roles) = (ready(state, service), roles(state, service));
@@ -195,7 +212,7 @@ pub(crate) fn why_not_ready(state: &State, service: &Service, slot: u64) -> Stri
         state.tasks_of_service(&service.id).filter(|task| task.slot == slot).map(AsRef::as_ref).collect();
     tasks.sort_by_key(|task| std::cmp::Reverse(task.created_at));
     let Some(task) = tasks.first() else { return "it has no task".to_owned() };
-    let node = state.node(&task.node_id).filter(|node| !crate::status::answers(state, &node.id));
+    let node = state.node(&task.node_id).filter(|node| !answers(state, &node.id));
     // A restarting task shows the error of the task that it replaces.
     let failed = tasks.get(1).filter(|_| task.restart_count > 0 && task.status.state < TaskState::Running);
     match (service.holder(slot), node, failed) {

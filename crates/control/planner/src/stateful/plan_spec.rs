@@ -80,6 +80,10 @@ fn timeout(key: &str, value: &str) -> Result<Duration, InvalidLabel> {
     parsed.ok_or_else(|| InvalidLabel::new(key, "expected a duration, such as 30m"))
 }
 
+fn flag(key: &str, value: &str) -> Result<bool, InvalidLabel> {
+    value.parse().map_err(|_| InvalidLabel::new(key, "expected true or false"))
+}
+
 fn count(key: &str, value: &str) -> Result<u32, InvalidLabel> {
     let parsed = value.parse().ok().filter(|count| *count > 0);
     parsed.ok_or_else(|| InvalidLabel::new(key, "expected a number greater than 0"))
@@ -111,6 +115,8 @@ pub struct StatefulSpec {
     pub is_ordered: bool,
     /// The disruption budget: how many members may be unavailable before Gantry stops no more.
     pub max_unavailable: u32,
+    /// Whether connections to a member fail at once when its node is lost.
+    pub has_fast_failover: bool,
     /// Seeds outside the service.
     pub seeds: Vec<String>,
     /// Shell commands.
@@ -130,6 +136,7 @@ impl StatefulSpec {
         let mut this = Self {
             is_ordered: false,
             max_unavailable: 1,
+            has_fast_failover: false,
             seeds: Vec::new(),
             hooks: BTreeMap::new(),
             timeout: DEFAULT_TIMEOUT,
@@ -139,6 +146,7 @@ impl StatefulSpec {
                 ("bootstrap", "ordered" | "parallel") => this.is_ordered = value == "ordered",
                 ("bootstrap", _) => return Err(InvalidLabel::new(key, "expected parallel or ordered")),
                 ("max-unavailable", _) => this.max_unavailable = count(key, value)?,
+                ("fast-failover", _) => this.has_fast_failover = flag(key, value)?,
                 ("seeds", _) => {
                     let seeds = value.split(',').map(str::trim).filter(|seed| !seed.is_empty());
                     this.seeds = seeds.map(str::to_owned).collect();
@@ -189,6 +197,9 @@ pub struct BackupSpec {
     pub command: Option<String>,
     /// The shell command that reads a dump.
     pub restore_command: Option<String>,
+    /// Whether the containers write to an archive. The dump then only describes a backup in it, and the
+    /// restore command fills empty volumes.
+    pub has_archive: bool,
     /// The shell command that must succeed in a copy that has a backup's data.
     pub verify_command: Option<String>,
     /// Which backups to keep.
@@ -208,6 +219,7 @@ impl Default for BackupSpec {
         Self {
             command: None,
             restore_command: None,
+            has_archive: false,
             verify_command: None,
             retention: Retention::default(),
             max_downtime: Duration::from_mins(5),
@@ -361,6 +373,7 @@ fn backup_plans(spec: &ServiceSpec) -> Result<BTreeMap<String, PlanSpec>, Invali
             ("include-binds", _) => backup.include = bind_targets(spec, key, value)?,
             ("exclude-binds", _) => backup.exclude = bind_targets(spec, key, value)?,
             ("timeout", _) => limit = timeout(key, value)?,
+            ("archive", _) => backup.has_archive = flag(key, value)?,
             ("command", _) => backup.command = Some(value.to_owned()),
             ("restore-command", _) => backup.restore_command = Some(value.to_owned()),
             (_, Some(period)) if Retention::PERIODS.contains(&period) => {
@@ -372,6 +385,10 @@ fn backup_plans(spec: &ServiceSpec) -> Result<BTreeMap<String, PlanSpec>, Invali
     if backup.command.is_some() != backup.restore_command.is_some() {
         let reason = "command and restore-command must be set together, so that a dump can be restored";
         return Err(InvalidLabel::new(&format!("{}.command", backup::LABEL), reason));
+    }
+    if backup.has_archive && (backup.command.is_none() || !spec.is_stateful()) {
+        let reason = "an archive needs a stateful service with backup.command and backup.restore-command";
+        return Err(InvalidLabel::new(backup::ARCHIVE_LABEL, reason));
     }
     if !kept.is_empty() {
         backup.retention = Retention(kept);

@@ -15,7 +15,7 @@ use crate::error::ValidationError;
 use crate::object::{Object, ObjectRef};
 use crate::state::State;
 use crate::{find, revocation};
-use gantry_model::backup::{BackupRef, BackupView};
+use gantry_model::backup::{BackupRef, BackupView, RestoreTarget};
 use gantry_model::container::{Mount, clean_path};
 use gantry_model::id::{NodeId, ResourceId};
 use gantry_model::job::is_job;
@@ -177,7 +177,13 @@ fn assign(
             &parts.flat_map(|it| it.mount_points.iter().map(|it| clean_path(it))).collect(),
         );
         let destination = backup_config::NAME.to_owned();
-        item.backup = Some(BackupRef { destination, repository, origin: found.origin, id: found.id });
+        let parent = backup::history(state, service).and_then(|it| it.parent.as_ref());
+        let target = match parent.filter(|it| it.id == found.id) {
+            _ if chosen.contains_key(&name) => RestoreTarget::Backup,
+            Some(parent) => parent.target,
+            None => RestoreTarget::Latest,
+        };
+        item.backup = Some(BackupRef { destination, repository, origin: found.origin, id: found.id, target });
     }
     for service in state.services().iter() {
         let has_backup =

@@ -19,11 +19,13 @@ pub use mesh::MESH_VNI;
 pub use rbac::RbacRecords;
 pub use shared::{Audience, SharedState};
 
+use crate::backup::archive;
 use crate::cluster_volume;
 use crate::collections::relation::Relation;
 use crate::state::State;
 use crate::table::Keyed;
 use diff::Diff;
+use gantry_model::backup::ArchiveAssignment;
 use gantry_model::cluster_volume::CsiOperation;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::{NetworkId, NodeId, TaskId};
@@ -72,6 +74,9 @@ pub struct Assignment {
     /// Operations on cluster volumes that the node must carry out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub csi_operations: Vec<CsiOperation>,
+    /// The archives of the services of non-terminal tasks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub archives: Vec<ArchiveAssignment>,
 }
 
 impl Assignment {
@@ -262,7 +267,10 @@ impl Assigner {
                     // It is node-local, or a task on a node that is down has outlived it.
                     None => {}
                 },
-                Input::BackupRepository => {}
+                Input::BackupRepository => {
+                    let live = assignment.tasks.iter().filter(|task| !task.status.state.is_terminal());
+                    assignment.archives = live.filter_map(|task| archive(state, task)).collect();
+                }
             }
         }
         self.inputs.set(node, inputs);

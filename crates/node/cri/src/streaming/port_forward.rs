@@ -8,35 +8,20 @@ use super::spdy::{Headers, MAX_DATA_LEN};
 use super::transport::Channel;
 use bytes::Bytes;
 use futures_util::future::maybe_done;
-use gantry_linux::netns::NetNs;
+use gantry_engine::port_forward::{self, Destination};
 use std::collections::HashMap;
 use std::future::pending;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long input is still delivered after the pod or the client has closed a connection.
 const CLOSE_DELAY: Duration = Duration::from_secs(1);
-/// The kernel wakes a writer only when a third of the send buffer is free. With the default of up to 4 MiB, a
-/// pod that reads slowly would appear stalled.
-const SEND_BUFFER_LEN: u32 = 128 << 10;
-
-/// Where forwarded connections go.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Destination {
-    /// The loopback interface of a network namespace, or with `None`, of the node.
-    Loopback(Option<PathBuf>),
-    /// The pod's address. A sandbox has its own loopback interface, which the node cannot reach.
-    Address(IpAddr),
-}
 
 #[derive(Debug, thiserror::Error)]
 enum Error {
@@ -142,40 +127,9 @@ async fn relay(stream: Stream, socket: TcpStream) {
     let _ = timeout(CLOSE_DELAY, upload).await;
 }
 
-/// Connects to a port. On the loopback interface, tries IPv4 and then IPv6.
 async fn connect(destination: Destination, port: &str) -> Result<TcpStream, Error> {
     let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(|| Error::Port(port.to_owned()))?;
-    let netns = match destination {
-        Destination::Loopback(netns) => netns,
-        Destination::Address(ip) => {
-            return connect_to(None, ip, port).await.map_err(|source| Error::Connect { port, source });
-        }
-    };
-    match connect_to(netns.clone(), Ipv4Addr::LOCALHOST.into(), port).await {
-        Ok(socket) => Ok(socket),
-        Err(source) => {
-            let second = connect_to(netns, Ipv6Addr::LOCALHOST.into(), port).await;
-            second.map_err(|_| Error::Connect { port, source })
-        }
-    }
-}
-
-async fn connect_to(netns: Option<PathBuf>, ip: IpAddr, port: u16) -> io::Result<TcpStream> {
-    let created = gantry_task::spawn_blocking(move || socket_in(netns.as_deref(), ip));
-    let socket = created.await.map_err(io::Error::other)??;
-    socket.set_send_buffer_size(SEND_BUFFER_LEN)?;
-    let connected = timeout(CONNECT_TIMEOUT, socket.connect((ip, port).into())).await??;
-    connected.set_nodelay(true)?;
-    Ok(connected)
-}
-
-/// Creates a socket for the address family of `ip`. A socket stays in the namespace in which it was created.
-fn socket_in(netns: Option<&Path>, ip: IpAddr) -> io::Result<TcpSocket> {
-    let create = || if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
-    match netns {
-        Some(path) => NetNs::open(path).and_then(|netns| netns.run(create)).map_err(io::Error::other)?,
-        None => create(),
-    }
+    port_forward::connect(destination, port).await.map_err(|source| Error::Connect { port, source })
 }
 
 #[cfg(test)]
@@ -184,7 +138,8 @@ mod tests {
     use super::super::transport;
     use super::*;
     use futures_util::{SinkExt, StreamExt};
-    use tokio::net::TcpListener;
+    use std::net::Ipv4Addr;
+    use tokio::net::{TcpListener, TcpSocket};
     use tokio_tungstenite::WebSocketStream;
     use tokio_tungstenite::tungstenite::protocol::{Message, Role};
 

@@ -123,6 +123,26 @@ impl Containers {
         }
         Ok(written)
     }
+
+    /// Gives those of `files` that a container has their new content. Later execs also get it in their
+    /// environment.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, or a file cannot be written.
+    pub fn rewrite_files(&self, id: &ContainerId, files: &[InjectedFile]) -> Result<()> {
+        let present = self.index.find(id.as_str())?.record().files.clone();
+        for (target, path) in &present {
+            let Some(file) = files.iter().find(|it| it.path == *target) else { continue };
+            // A bind mount follows the inode, and a reader must not find the file empty.
+            let rewrite = |out: std::fs::File| {
+                std::os::unix::fs::FileExt::write_all_at(&out, &file.data, 0)?;
+                out.set_len(file.data.len() as u64)
+            };
+            std::fs::File::options().write(true).open(path).and_then(rewrite).map_err(io("write", path))?;
+        }
+        Ok(())
+    }
 }
 
 impl crate::record::Record {

@@ -130,22 +130,23 @@ impl Containers {
     }
 
     fn record_health(&self, container: &Arc<Container>, check: &Check, result: HealthResult) {
-        let (old, new, has_new_role) = {
+        let (old, new, has_new_report) = {
             let mut record = container.record();
             let over = since_start(record.state.started_at) >= check.start_period;
             let health = record.state.health.take().unwrap_or_default();
-            let (old, role) = (health.status, health.role().map(str::to_owned));
+            let (old, role, report) = (health.status, health.role().map(str::to_owned), health.report());
             let judged = apply_result(check.retries, over, health, result);
-            let (new, has_new_role) = (judged.status, judged.role() != role.as_deref());
+            let new = judged.status;
+            let has_new_report = judged.role() != role.as_deref() || judged.report() != report;
             record.state.health = Some(judged);
-            (old, new, has_new_role)
+            (old, new, has_new_report)
         };
         if old != new {
             self.index.save_soon(container);
             self.index.event(container, &format!("health_status: {}", new.as_str()), &[]);
         }
-        if old != new || has_new_role {
-            // Wake tasks that are waiting for the container to become healthy or change its role.
+        if old != new || has_new_report {
+            // Wake tasks that are waiting for the container to become healthy or to report something else.
             container.life.send_modify(|_| {});
         }
     }

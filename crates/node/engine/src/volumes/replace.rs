@@ -433,21 +433,30 @@ impl Volumes {
         .await
     }
 
+    /// Creates empty storage for a local volume, with the owner and mode of its current data.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::begin_replacement`].
+    pub async fn begin_empty_replacement(&self, name: &str) -> Result<Replacement> {
+        let (new, own) = (self.begin_replacement(name, Path::new("_data")).await?, self.path(name));
+        let old = fs::metadata(&own).map_err(io("stat", &own))?;
+        std::os::unix::fs::chown(&new.data, Some(old.uid()), Some(old.gid()))
+            .and_then(|()| fs::set_permissions(&new.data, old.permissions()))
+            .map_err(io("set the owner and mode of", &new.data))?;
+        Ok(new)
+    }
+
     /// Empties a local volume, and sets its data aside like [`Self::swap`].
     ///
     /// # Errors
     ///
     /// Fails like [`Self::begin_replacement`] and [`Self::swap`].
     pub async fn clear(&self, name: &str) -> Result<Option<String>> {
-        let own = self.path(name);
-        if names(&own)?.is_empty() {
+        if names(&self.path(name))?.is_empty() {
             return Ok(None);
         }
-        let new = self.begin_replacement(name, Path::new("_data")).await?;
-        let old = fs::metadata(&own).map_err(io("stat", &own))?;
-        std::os::unix::fs::chown(&new.data, Some(old.uid()), Some(old.gid()))
-            .and_then(|()| fs::set_permissions(&new.data, old.permissions()))
-            .map_err(io("set the owner and mode of", &new.data))?;
+        let new = self.begin_empty_replacement(name).await?;
         run_to_completion("emptying a volume", async move {
             let new = blocking("syncing a volume", move || new.finish().map(|()| new)).await?;
             let (volumes, name) = (new.temp.volumes.clone(), new.record.name.clone());

@@ -123,6 +123,7 @@ impl Networks {
         }
         let updated = self.update_sandboxes(&self.sandboxes());
         self.dns.set_cluster(state.map_or(&[], |state| &state.networks));
+        self.follow_lost_members(old, state);
         // The table may reflect a newer state than `state`, with tasks whose connections must not be deleted.
         if let Some(newest) = self.overlay.state() {
             mesh::forget_stale(&self.host, old, &newest);
@@ -236,6 +237,7 @@ impl Networks {
 
     /// Reconciles a sandbox's nftables table with the services on its networks.
     pub(crate) fn update_sandbox(&self, id: &SandboxId) -> Result<()> {
+        self.follow_lost_members_in(id);
         self.update_sandboxes(std::slice::from_ref(id))
     }
 

@@ -144,6 +144,7 @@ mod tests {
             addresses: vec![address(n)],
             node_address: Ipv4Addr::LOCALHOST.into(),
             names: vec![format!("task{n}"), name.to_owned()],
+            is_lost: None,
         }
         .into()
     }

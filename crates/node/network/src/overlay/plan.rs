@@ -360,7 +360,7 @@ mod tests {
     fn state() -> OverlayState {
         let endpoint = |last, at| {
             let addresses = vec![IpAddr::from([10, 0, 1, last]), six(last)];
-            OverlayEndpoint { addresses, node_address: node(at), names: vec![] }.into()
+            OverlayEndpoint { addresses, node_address: node(at), names: vec![], is_lost: None }.into()
         };
         let network = OverlayNetwork {
             id: NetworkId::parse("net1").expect("id"),

@@ -133,7 +133,13 @@ mod tests {
     fn state(members: impl Iterator<Item = u32>) -> OverlayState {
         let address = |n: u32| IpAddr::from(Ipv4Addr::from(0x0a00_0000 + n));
         let endpoint = |n| {
-            OverlayEndpoint { addresses: vec![address(n)], node_address: address(0), names: vec![] }.into()
+            OverlayEndpoint {
+                addresses: vec![address(n)],
+                node_address: address(0),
+                names: vec![],
+                is_lost: None,
+            }
+            .into()
         };
         let network = OverlayNetwork {
             id: NetworkId::parse("net").unwrap(),

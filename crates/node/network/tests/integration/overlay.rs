@@ -74,6 +74,7 @@ impl Cluster {
             addresses: ips(*last),
             node_address: self.node_address(*node),
             names: vec![format!("c{last}")],
+            is_lost: None,
         };
         let service = ServiceVip {
             service_id: ServiceId::parse("s1").expect("id"),

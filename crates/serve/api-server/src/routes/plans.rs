@@ -5,7 +5,7 @@ mod recovery;
 use super::jobs::refused;
 use crate::daemon::Shared;
 use crate::routing::Routes;
-use gantry_auth::resource::sees_service;
+use gantry_auth::resource::{Resource, sees_service};
 use gantry_auth::{PinnedId, Principal};
 use gantry_endpoints::plans::{
     ConfirmBackups, ControlPlan, InitBackups, ListBackupCoverage, ListBackups, ListMembers, ListPlans,
@@ -13,7 +13,7 @@ use gantry_endpoints::plans::{
 };
 use gantry_executor::restic::{Restic, ResticError};
 use gantry_http_server::ApiError;
-use gantry_model::backup::{BackupCoverage, BackupRef, BackupView, LABEL};
+use gantry_model::backup::{BackupCoverage, BackupRef, BackupView, LABEL, RestoreTarget};
 use gantry_model::error::chain;
 use gantry_model::member::MemberView;
 use gantry_model::plan::{PlanCommand, PlanRequest, PlanView};
@@ -21,6 +21,7 @@ use gantry_model::service::Service;
 use gantry_model::team::team_of;
 use gantry_planner::backup::ChoiceError;
 use gantry_planner::{State, backup, find, member, plans};
+use gantry_rbac::Verb;
 use gantry_resources::backup_config::{self, BackupConfig, is_repository_path, repository_path};
 use gantry_resources::backup_history::BackupHistory;
 use std::path::Path;
@@ -210,10 +211,23 @@ impl<'s> Source<'s> {
         self,
         state: &State,
         service: &Service,
-        id: Option<String>,
+        mut id: Option<String>,
         origin: Option<String>,
+        target: Option<RestoreTarget>,
     ) -> Result<(BackupView, BackupRef), ApiError> {
         let all = self.list(state, service).await?;
+        let is_named = id.is_some() && backup::has_archive(state, service);
+        let target = target.unwrap_or(if is_named { RestoreTarget::Backup } else { RestoreTarget::Latest });
+        if let (None, RestoreTarget::Time(time)) = (&id, target) {
+            // This settles the origin.
+            let latest = backup::choose(all.clone(), None, None, origin.as_deref()).ok();
+            let is_usable = |it: &&BackupView| {
+                it.complete
+                    && !it.is_unknown
+                    && latest.as_ref().is_some_and(|latest| latest.origin == it.origin)
+            };
+            id = backup::preceding(all.iter().filter(is_usable).map(|it| (it.time, &it.id)), time).cloned();
+        }
         let chosen =
             backup::choose(all, self.history, id.as_deref(), origin.as_deref()).map_err(|reason| {
                 let remedy = match reason {
@@ -227,21 +241,64 @@ impl<'s> Source<'s> {
                 ))
             })?;
         let (destination, repository) = (self.destination, self.restic.0.path);
-        let backup =
-            BackupRef { destination, repository, origin: chosen.origin.clone(), id: chosen.id.clone() };
+        let backup = BackupRef {
+            destination,
+            repository,
+            origin: chosen.origin.clone(),
+            id: chosen.id.clone(),
+            target,
+        };
         Ok((chosen, backup))
     }
 }
 
+/// Parses the parameter `time` of a restore.
+fn restore_target(state: &State, service: &Service, text: &str) -> Result<RestoreTarget, ApiError> {
+    if text == "latest" {
+        return Ok(RestoreTarget::Latest);
+    }
+    if !backup::has_archive(state, service) {
+        let name = &service.spec.name;
+        return Err(ApiError::conflict(format!(
+            "service {name} cannot be restored to a time, because it has no archive. See `gantry backup ls {name}`"
+        )));
+    }
+    let time = text.parse::<jiff::Timestamp>();
+    time.map(|it| RestoreTarget::Time(it.into())).map_err(|_| {
+        ApiError::bad_request(format!("invalid time {text:?}: expected RFC 3339 format, or latest"))
+    })
+}
+
 async fn restore(
     daemon: Shared,
+    principal: Principal,
     PinnedId(id): PinnedId,
     request: RestoreBackup,
 ) -> Result<BackupView, ApiError> {
     let state = daemon.cluster.state().await?;
     let service = find::service(&state, &id).map_err(refused)?;
+    // Whoever may run commands in a service can read its data, so its current backups reveal nothing more.
+    let owner = request.from.as_ref().map_or(Some(&service), |name| state.service_named(name));
+    let owner = owner.filter(|it| {
+        request.destination.is_none()
+            && team_of(&it.spec.labels) == team_of(&service.spec.labels)
+            && principal.may(&Resource::containers_of(it).operation(Verb::Exec))
+    });
+    if owner.is_none() {
+        principal.require_all()?;
+    }
+    let target = request.time.map(|text| restore_target(&state, &service, &text)).transpose()?;
     let source = Source::find(&state, &service, request.from, request.destination)?;
-    let (chosen, backup) = source.choose(&state, &service, request.backup, request.origin).await?;
+    let (chosen, backup) = source.choose(&state, &service, request.backup, request.origin, target).await?;
+    // Other origins may be those of another cluster, or of a removed service that had the same name.
+    // A service without backups of its own is offered those of the service that it was restored from.
+    let is_own = |it: &Service| {
+        backup.repository == gantry_resources::backup_config::repository_path(&it.spec)
+            && backup::pause_reason(&state, it).is_none()
+    };
+    if !chosen.is_current || owner.is_some_and(|it| !is_own(it)) {
+        principal.require_all()?;
+    }
     if !request.dry_run {
         daemon.cluster.control_plan(&id, PlanRequest::Restore(backup)).await?;
     }
@@ -257,7 +314,7 @@ async fn verify(
     let state = daemon.cluster.state().await?;
     let service = find::service(&state, &id).map_err(refused)?;
     let source = Source::find(&state, &service, None, None)?;
-    let (chosen, backup) = source.choose(&state, &service, request.backup, request.origin).await?;
+    let (chosen, backup) = source.choose(&state, &service, request.backup, request.origin, None).await?;
     // The service's command reads the data, which may be another cluster's.
     if !chosen.is_current
         && backup::history(&state, &service).is_none_or(|it| it.parent.as_ref() != Some(&backup))

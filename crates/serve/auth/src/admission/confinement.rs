@@ -24,7 +24,7 @@ const BRANCH_LABELS: &str = "http. scale scale. function function. job. singleto
 const TEMPLATE_LABELS: &str = "backup backup.";
 
 /// Those that would connect to something outside, although their prefix is allowed.
-const OUTWARD_LABELS: [&str; 3] = ["stateful.seeds", "job.webhook", "scale.metric"];
+const OUTWARD_LABELS: [&str; 4] = ["backup.archive", "stateful.seeds", "job.webhook", "scale.metric"];
 
 fn refuse(confinement: &Confinement, what: &str, remedy: &str) -> ApiError {
     let remedy = match confinement.level {
@@ -308,6 +308,7 @@ mod tests {
             ("gantry.http.host", "shop.pr.test", [false, false, true]),
             ("gantry.http.users", "marker", [true, false, false]),
             ("gantry.backup", "true", [false, false, true]),
+            ("gantry.backup.archive", "true", [false; 3]),
             ("gantry.stateful.seeds", "192.0.2.1", [false; 3]),
             ("gantry.job.webhook", "http://192.0.2.1/", [false; 3]),
             ("gantry.sockets", "80", [false; 3]),

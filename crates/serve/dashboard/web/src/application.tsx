@@ -11,8 +11,8 @@ import { quoted } from "./words";
 /** A deployment request to the manager. */
 export interface Order {
   Name: string;
-  Act: "up" | "redeploy" | "rollback" | "stop" | "start" | "restart" | "down" | "templates" | "install" | "catalog";
-  /** The template to install, or the source of a catalog. */
+  Act: "up" | "redeploy" | "rollback" | "stop" | "start" | "restart" | "down" | "templates" | "install" | "catalog" | "update-addon" | "rotate-password" | "copy-addon";
+  /** The template to install, the source of a catalog, or the add-on to copy. */
   Source?: string;
   /** The values of a template's parameters. */
   Variables?: Record<string, string>;
@@ -25,6 +25,10 @@ export interface Order {
   Confirmed?: boolean;
   WithData?: boolean;
   Volumes?: boolean;
+  /** Whether an add-on's images are built again. */
+  Rebuild?: boolean;
+  /** The time that a copy of an add-on is restored to. */
+  Time?: string;
 }
 
 /** What the worker reports. */

@@ -20,6 +20,7 @@ import { ago, quoted } from "./words";
 
 // Pages that load on demand, which keeps the first page small.
 const Access = lazy(() => import("./pages/access"));
+const Addons = lazy(() => import("./pages/addons"));
 const Catalog = lazy(() => import("./pages/catalog"));
 const Channels = lazy(() => import("./pages/channels"));
 const Fleet = lazy(() => import("./pages/fleet"));
@@ -42,6 +43,7 @@ const Volumes = lazy(async () => ({ default: (await import("./pages/volumes")).V
 const PAGES: [string, string, () => ComponentChild][] = [
   ["", "Overview", () => <Overview />],
   ["applications", "Applications", () => <Applications />],
+  ["addons", "Add-ons", () => <Addons />],
   ["catalog", "Catalog", () => <Catalog />],
   ["git", "Git", () => <Git />],
   ["services", "Services", () => <Services />],

@@ -2,6 +2,8 @@
 // GANTRY_UPDATE_GENERATED=1 cargo xtask test the_dashboards_types_are_current
 
 export const PATHS = {
+  ListAddons: "/gantry/addons",
+  InspectAddon: "/gantry/addons/{name}",
   ListAlerts: "/gantry/alerts",
   InspectApplication: "/gantry/applications/{name}",
   GetReleaseFiles: "/gantry/applications/{name}/releases/{number}/files",
@@ -124,6 +126,8 @@ export const PATHS = {
 };
 
 export interface Operations {
+  ListAddons: { parameters: {  }; response: Array<Addon> };
+  InspectAddon: { parameters: { name: string; }; response: Addon };
   ListAlerts: { parameters: {  }; response: Array<Alert> };
   InspectApplication: { parameters: { name: string; }; response: ApplicationStatus };
   GetReleaseFiles: { parameters: { name: string; number: string; }; response: ReleaseFiles };
@@ -248,6 +252,8 @@ export interface Operations {
 export type AccessReview = { Allowed: boolean; Reason: string; };
 export type Action = { Add: StartReason; } | "Remove" | "Update" | "Stop" | "ForceStop" | { Start: StartReason | null; } | "Wait" | { Reassign: string | null; } | { Hook: MemberHook; } | { Execute: OperationKind; } | { RunOnPeer: string; };
 export type ActiveInjections = { Injections: Array<Injection>; Warnings: Array<string>; };
+export type Addon = { Backup: BackupCoverage | null; Clients: Array<AddonClient>; Image: string; Members: Array<MemberView>; Name: string; Parameters: Record<string, string>; Problems: Array<string>; Recoverable: RecoverablePeriod | null; Service: string; Team: string; Template: string; };
+export type AddonClient = { IsOutdated: boolean; Service: string; };
 export type Alert = { About: string; Advice: string; IsOfCluster?: boolean; Node?: string; Owner?: Record<string, string> | null; Rule: string; Severity: Severity; SilencedBy?: Array<string>; Since: string; Summary: string; };
 export type AppArmor = { Mode?: string; };
 export type AppArmorInput = { Mode?: string; };
@@ -268,8 +274,8 @@ export type BackupHealth = "none" | "shared" | "read-only" | "paused" | "failed"
 export type BackupHistoryInput = { Backups?: Array<BackupRecordInput>; Checks?: number; Origin?: string; Parent?: BackupRefInput | null; State?: OriginStateInput; Volumes?: Array<string>; };
 export type BackupHistoryResource = { Kind: "backup-history"; Metadata: Metadata; Spec: BackupHistoryInput; Status: null; };
 export type BackupRecordInput = { Bytes: number; ID: string; IsComplete: boolean; IsDump: boolean; ShrunkFrom?: number | null; Time: string; };
-export type BackupRef = { Destination: string; ID: string; Origin: string; Repository: string; };
-export type BackupRefInput = { Destination?: string; ID?: string; Origin?: string; Repository?: string; };
+export type BackupRef = { Destination: string; ID: string; Origin: string; Repository: string; Target: RestoreTarget; };
+export type BackupRefInput = { Destination?: string; ID?: string; Origin?: string; Repository?: string; Target?: RestoreTargetInput; };
 export type BackupSource = { Command?: string | null; ID: string; };
 export type BackupStatus = { AttemptedAt: string | null; Error: string; Origin: string; RecordedBackups: string; Root: string; SucceededAt: string | null; };
 export type BackupView = { Cluster: string; Complete: boolean; ID: string; IsCurrent: boolean; IsUnknown: boolean; MountPoints: Array<string>; Origin: string; Repository: string; Snapshot: string; Source: string; Time: string; };
@@ -316,7 +322,7 @@ export type CsiAction = "create" | "attach" | "mount" | "unmount" | "detach" | "
 export type CsiFailure = { Message: string; Operation: CsiOperation; };
 export type CsiOperation = { Action: CsiAction; ID: string; NodeID: string; TaskID?: string | null; Volume: string; };
 export type CsiVolume = { AccessibleTopology: Array<Topology>; CapacityBytes: number; GantryAttachRequired: boolean; VolumeContext: Record<string, string>; VolumeID: string; };
-export type DataSnapshotInput = { ID?: string; IsSetAside?: boolean; Nodes?: Record<string, NodeDataInput>; TakenAt?: string | null; };
+export type DataSnapshotInput = { Addons?: Array<string>; ID?: string; IsSetAside?: boolean; Nodes?: Record<string, NodeDataInput>; PointInTime?: string | null; TakenAt?: string | null; };
 export type Delivery = { Error: string; Time: string; };
 export type DependencyInput = { Condition?: ConditionInput; Optional?: boolean; Restart?: boolean; };
 export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; HasSwapped?: boolean; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; StartedFaults: Array<string>; State: OperationState; Stopped?: Array<string>; Tasks?: Array<string>; User: string; };
@@ -514,6 +520,7 @@ export type QuotaStatus = { Asked: { MemoryBytes: number; NanoCPUs: number; Serv
 export type RebalanceInput = { Services: Array<string>; TimeoutSeconds: number; };
 export type RebalanceResource = { Kind: "rebalance"; Metadata: Metadata; Spec: RebalanceInput; Status: RebalanceStatus | null; };
 export type RebalanceStatus = { Current: TaskMove | null; Message: string; Moved: number; ServicesDone: number; Skipped: Record<string, string>; Slots: Array<number>; State: OperationState; };
+export type RecoverablePeriod = { From: string; Until: string | null; };
 export type RecoveredImage = { Error: string; Name: string; };
 export type RecoveredService = { Added: Array<string>; Application: string; BackedUpAt: string | null; Backup: BackupRef | null; Bytes: number; Failures: number; IsRestored: boolean; Message: string; Missing: Array<string>; Phase: RecoveryPhase; Since: string | null; WasRunning: boolean; };
 export type RecoveryPhase = "waiting" | "restoring" | "initializing" | "loading" | "restored" | "starting" | "running" | "stopped" | "failed";
@@ -549,6 +556,8 @@ export type ResourceRequirements = { Limits?: TaskResources | null; MemorySwappi
 export type ResourceRequirementsInput = { Limits?: TaskResourcesInput | null; MemorySwappiness?: number | null; Reservations?: TaskResourcesInput | null; SwapBytes?: number | null; };
 export type RestartCondition = "none" | "on-failure" | "any";
 export type RestartConditionInput = "none" | "on-failure" | "any";
+export type RestoreTarget = "Latest" | "Backup" | { Time: string; };
+export type RestoreTargetInput = "Latest" | "Backup" | { Time: string; };
 export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type RouteHistory = { ClientErrors: Array<number>; Latency: Array<LatencyBucket>; Requests: Array<number>; Route: string; ServerErrors: Array<number>; Service: string; Times: Array<number>; };
 export type Run = { Cause: Cause; Due: string; EndedAt: string | null; ID: RunId; Job: string; JobID: string; Needs?: Array<UpstreamRun>; Number: number; Origin: RunId | null; ReadyAt: string; Reason: string; Shards: Array<Shard>; StartedAt: string | null; State: RunState; Tasks: number; Unnotified?: boolean; Version: Version; };
@@ -579,7 +588,7 @@ export type SilenceResource = { Kind: "silence"; Metadata: Metadata; Spec: Silen
 export type SocketView = { CreatedAt?: string | null; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Only: Array<Grant>; Path?: string | null; User: string; Version: number; };
 export type SpreadOver = { SpreadDescriptor: string; };
 export type SpreadOverInput = { SpreadDescriptor?: string; };
-export type Stage = "snapshot" | "copy_data" | "stop_services" | "swap_data" | "revert_data" | "release_ports" | "acquire_ports" | "services";
+export type Stage = "snapshot" | "copy_data" | "stop_services" | "swap_data" | "restore_addons" | "revert_data" | "release_ports" | "acquire_ports" | "services";
 export type StartReason = "bootstrap" | "join" | "restart" | "replace" | "restore";
 export type StatusReport = { Alerts: Array<Alert>; Cluster: ClusterSummary | null; IsFiltered: boolean; IsWorker: boolean; Status: OverallStatus; Unknown: Array<string>; };
 export type StepState = "pending" | "complete" | "skipped" | "failed";

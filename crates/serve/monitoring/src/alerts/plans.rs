@@ -1,7 +1,8 @@
-//! Alerts for plans, backups and drains that the disruption budget blocks.
+//! Alerts for plans, backups, members, and drains that the disruption budget blocks.
 
 use super::{Alert, Severity};
 use gantry_model::duration;
+use gantry_model::member::MemberProblem;
 use gantry_model::plan::{PlanState, PlanView};
 use gantry_model::service::Service;
 use gantry_model::time::Time;
@@ -17,6 +18,8 @@ const STALLED_AFTER: Duration = Duration::from_mins(10);
 const OVERDUE_AFTER: Duration = Duration::from_hours(1);
 /// How long the disruption budget may delay a drain, in seconds. Draining several nodes at once takes turns.
 const DRAIN_PENDING_SECS: u64 = 60;
+/// How long a member may report a problem, in seconds. A failover blocks commits for a moment.
+const PROBLEM_PENDING_SECS: u64 = 10;
 
 pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
     let mut alerts = Vec::from_iter(recovery(state).or_else(|| state_backup(state, now.into())));
@@ -24,6 +27,7 @@ pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
         let mut own =
             Vec::from_iter(plans::views(service).filter_map(|view| of_plan(service, view, now.into())));
         own.extend(of_data(state, service));
+        own.extend(of_members(state, service));
         own.extend(member::blocked_drains(state, service).next().map(|(_, reason)| {
             let name = &service.spec.name;
             Alert::new("DrainBlocked", Severity::Warning, name)
@@ -80,6 +84,50 @@ fn of_plan(service: &Service, PlanView { plan, step, .. }: PlanView, now: Time) 
         _ => return None,
     };
     Some(alert)
+}
+
+/// Returns the alerts for what the members report, and for members that share a node.
+fn of_members(state: &State, service: &Service) -> Vec<Alert> {
+    let (name, mut alerts) = (&service.spec.name, Vec::new());
+    for (slot, report) in member::reports(state, service) {
+        let member = member::name(service, slot);
+        for (problem, text) in &report.problems {
+            let (severity, advice) = match problem {
+                MemberProblem::CommitsBlocked => {
+                    (Severity::Critical, format!("Bring a replica back. See `gantry member ls {name}`"))
+                }
+                MemberProblem::ReplicaLagging => (
+                    Severity::Warning,
+                    format!("If it does not catch up, run `gantry member replace {name} {member}`"),
+                ),
+                MemberProblem::ArchiveFailing => (
+                    Severity::Critical,
+                    format!("Check the backup destination. `gantry service logs {name}` has the cause"),
+                ),
+                MemberProblem::ArchiveGap => (
+                    Severity::Warning,
+                    format!("To dismiss this once archiving works, run `gantry backup create {name}`"),
+                ),
+            };
+            let alert = Alert::new(problem.as_str(), severity, format!("{name}/{member}")).advice(advice);
+            alerts.push(
+                alert
+                    .summary(format!("Member {member} of service {name}: {text}."))
+                    .after(PROBLEM_PENDING_SECS),
+            );
+        }
+    }
+    let shared = member::shared_node(state, service).filter(|_| !service.spec.is_stopped());
+    alerts.extend(shared.map(|(node, members)| {
+        let (members, node) = (members.join(" and "), state.hostname(node));
+        Alert::new("MembersShareNode", Severity::Warning, name)
+            .summary(format!(
+                "Members {members} of service {name} are on node {node}, and would fail together."
+            ))
+            .advice("Move the volumes of one of them to another node with `gantry volume move`")
+            .after(PROBLEM_PENDING_SECS)
+    }));
+    alerts
 }
 
 /// Returns an alert if a service's data is not what its backups had.

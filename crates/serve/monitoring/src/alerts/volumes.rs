@@ -36,11 +36,19 @@ pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
         let reason = &task.status.err;
         let mut moves = state.resources().all::<VolumeMove>().map(|item| item.status);
         let is_moving = moves.any(|status| status.phase.holds_tasks() && status.services.contains(service));
+        let advice = match state.service(&task.service_id).filter(|it| it.members.len() > 1) {
+            Some(stateful) => format!(
+                "The member starts when its node is available. Otherwise, run `gantry member replace {service} {}`, \
+                 and it gets its data from the others",
+                gantry_planner::member::name(stateful, task.slot)
+            ),
+            None => UNAVAILABLE_ADVICE.to_owned(),
+        };
         Alert::new("VolumeUnavailable", Severity::Critical, service)
             .owned_by(&task.service_labels)
             .since(task.created_at)
             .summary(format!("Service {service} is waiting for its data: {reason}."))
-            .advice(UNAVAILABLE_ADVICE)
+            .advice(advice)
             .after(if is_moving { MOVE_PENDING_SECS } else { PENDING_SECS })
     });
     let idle = state.persistent_services().filter_map(|service| cannot_scale_up(state, service));

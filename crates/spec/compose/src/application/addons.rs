@@ -7,53 +7,50 @@ use super::{Diagnostics, ServiceContext, has_network};
 use crate::model::{Project, Secret};
 use gantry_model::secret::{DataSpec, ENVIRONMENT_DIR};
 use gantry_model::service::{FileTarget, NetworkAttachmentConfig, SecretReference, ServiceSpec};
+use gantry_resources::addon::secret_name;
 use gantry_resources::application::api::GeneratedSecret;
 
-/// Returns the name of the secret that holds an add-on's URL.
-fn url_secret(addon: &str) -> String {
-    format!("{addon}_url")
-}
+/// The keys of the top-level `x-gantry` that become secrets, which other applications can bind.
+const PARTS: [&str; 3] = ["url", "user", "password"];
 
 /// Returns whether the managers generate a secret's content (`x-gantry.generate`).
 pub fn is_generated(secret: &Secret) -> bool {
     secret.extensions.strings(KEY)["generate"] == "true"
 }
 
-/// Returns the project's generated passwords, followed by its URL (the top-level `x-gantry.url`). A password
-/// that has a value gets that value instead of a random one.
+/// Returns the project's generated passwords, followed by the secrets for its [`PARTS`].
 pub(super) fn generated_secrets(project: &Project, notes: &mut Diagnostics) -> Vec<GeneratedSecret> {
-    let mut url = project.extensions.strings(KEY)["url"].as_str().map(str::to_owned);
-    let mut generated = Vec::new();
-    for (key, secret) in project.secrets.iter().filter(|(_, secret)| is_generated(secret)) {
-        if !secret.external {
-            notes.refuse(format!("secrets.{key}"), "a generated secret must have `external: true`");
-        }
-        let data =
-            secret.value.0.as_ref().map(|value| DataSpec::encoded(value.as_bytes())).unwrap_or_default();
-        let spec = DataSpec { name: secret.name.clone(), data, ..DataSpec::default() };
-        generated.push(GeneratedSecret { spec, ..GeneratedSecret::default() });
-        url = url.map(|url| url.replace(&format!("{{{key}}}"), &format!("{{{}}}", secret.name)));
-    }
-    // A deployment of some services lacks the passwords that only others use.
-    let is_complete = |url: &String| {
-        url.split('{')
-            .skip(1)
-            .all(|rest| generated.iter().any(|it| rest.starts_with(&format!("{}}}", it.spec.name))))
+    let passwords = || project.secrets.iter().filter(|(_, secret)| is_generated(secret));
+    let secret = |name: String, template: String| GeneratedSecret {
+        spec: DataSpec { name, ..DataSpec::default() },
+        template,
+        ..GeneratedSecret::default()
     };
-    match url {
-        Some(template) if is_complete(&template) => {
-            let spec = DataSpec { name: url_secret(&project.name), ..DataSpec::default() };
-            generated.push(GeneratedSecret { spec, template, show: false });
+    for (key, _) in passwords().filter(|(_, secret)| !secret.external) {
+        notes.refuse(format!("secrets.{key}"), "a generated secret must have `external: true`");
+    }
+    let mut generated = Vec::from_iter(passwords().map(|(_, it)| secret(it.name.clone(), String::new())));
+    let settings = project.extensions.strings(KEY);
+    for (part, text) in PARTS.into_iter().filter_map(|part| Some((part, settings[part].as_str()?))) {
+        let mut pieces = text.split('{');
+        let start = pieces.next().unwrap_or_default();
+        let resolve = |piece: &str| {
+            let (key, rest) = piece.split_once('}')?;
+            passwords().find(|(own, _)| *own == key).map(|(_, it)| format!("{{{}}}{rest}", it.name))
+        };
+        match pieces.map(resolve).collect::<Option<String>>() {
+            Some(rest) => generated.push(secret(secret_name(&project.name, part), format!("{start}{rest}"))),
+            // A deployment of some services lacks the passwords that only others use.
+            None if !project.disabled.is_empty() => {}
+            None => notes
+                .refuse(format!("{KEY}.{part}"), "{NAME} must name a generated secret that a service uses"),
         }
-        Some(_) if project.disabled.is_empty() => {
-            notes.refuse(format!("{KEY}.url"), "{NAME} must name a generated secret that a service uses");
-        }
-        _ => {}
     }
     generated
 }
 
-/// Attaches the service to the network of each add-on, and passes its URL in an environment variable.
+/// Attaches the service to the network of each add-on, and passes its URL, or the part that follows a dot,
+/// in an environment variable.
 pub(super) fn bind(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
     let Some(node) = subject.service.extensions.0.get(KEY).and_then(|node| node.get("addons")) else {
         return;
@@ -74,10 +71,15 @@ pub(super) fn bind(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: 
             notes.refuse(format!("{path}.{variable}"), "expected a variable name and the name of an add-on");
             continue;
         };
+        let (addon, part) = addon.split_once('.').unwrap_or((addon, "url"));
+        if !PARTS.contains(&part) {
+            notes.refuse(format!("{path}.{variable}"), "expected NAME, NAME.user or NAME.password");
+            continue;
+        }
         let (name, root) = (format!("{ENVIRONMENT_DIR}{variable}"), || "0".to_owned());
         container.secrets.push(SecretReference {
             file: Some(FileTarget { name, uid: root(), gid: root(), mode: 0o444 }),
-            secret_name: url_secret(addon),
+            secret_name: secret_name(addon, part),
             ..SecretReference::default()
         });
         let target = format!("{addon}_default");

@@ -53,6 +53,11 @@ impl Extensions {
         self.0.is_empty()
     }
 
+    /// Removes an extension field.
+    pub fn remove(&mut self, key: &str) {
+        self.0.remove(key);
+    }
+
     /// Returns the field names, including the `x-` prefix.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)

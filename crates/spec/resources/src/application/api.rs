@@ -81,7 +81,8 @@ pub struct DeployRequest {
     pub generated_secrets: Vec<GeneratedSecret>,
 }
 
-/// A password, or a text that contains passwords. It is created once, and removed only with the volumes.
+/// A password, or a text that contains passwords. It is removed only with the volumes. If its content
+/// changes, running containers keep the old one.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct GeneratedSecret {
@@ -91,6 +92,8 @@ pub struct GeneratedSecret {
     pub template: String,
     /// Whether the response that creates the secret includes its content.
     pub show: bool,
+    /// Whether an existing password gets new random content.
+    pub regenerate: bool,
 }
 
 /// The body of `POST /gantry/applications/{name}/stop`, `…/start` and `…/restart`.

@@ -59,7 +59,9 @@ pub enum Stage {
     StopServices,
     /// The nodes swap the copies in.
     SwapData,
-    /// One of those three steps has failed, and the nodes return to the previous data.
+    /// The add-ons are restored to the time of the snapshot.
+    RestoreAddons,
+    /// One of those four steps has failed, and the nodes return to the previous data.
     RevertData,
     /// Published ports that are moving to another service are removed from their current service.
     #[default]
@@ -73,7 +75,10 @@ pub enum Stage {
 impl Stage {
     /// Returns whether the step is a part of replacing the data, which must not be left half done.
     pub fn replaces_data(self) -> bool {
-        matches!(self, Self::CopyData | Self::StopServices | Self::SwapData | Self::RevertData)
+        matches!(
+            self,
+            Self::CopyData | Self::StopServices | Self::SwapData | Self::RestoreAddons | Self::RevertData
+        )
     }
 }
 
@@ -131,6 +136,7 @@ impl DeploymentStatus {
             Stage::Snapshot => "taking a snapshot of the data",
             Stage::CopyData => "copying the snapshot",
             Stage::StopServices | Stage::SwapData => "stopping the services to replace their data",
+            Stage::RestoreAddons => "restoring the add-ons. See `gantry plan ls`",
             Stage::RevertData => "putting the previous data back",
             Stage::ReleasePorts | Stage::AcquirePorts | Stage::Services => "",
         };

@@ -7,7 +7,7 @@ use clap::Args;
 use gantry_deploy::containers::{self, Container};
 
 /// Arguments of `gantry service exec`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Arguments {
     /// Index of the container if the service has multiple replicas [default: the first running one]
     #[arg(long)]
@@ -42,6 +42,11 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// Creates the arguments for a command with additional environment variables.
+    pub fn new(service_and_command: Vec<String>, env: Vec<String>) -> Self {
+        Self { service_and_command, env, ..Self::default() }
+    }
+
     /// Returns the service name and the requested container index.
     pub fn target(&self) -> Result<(&str, Option<usize>)> {
         let service =

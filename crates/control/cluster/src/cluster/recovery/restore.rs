@@ -331,6 +331,14 @@ fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     record.cluster.feature_version = record.cluster.feature_version.max(old.feature_version());
     changes.push(Change::force(Object::Cluster(Box::new(record))));
     changes.extend(gantry_planner::revocation::keep(old, present));
+    // The data is not restored, and has the passwords of the last rotation.
+    changes.extend(old.secrets().iter().filter_map(|secret| {
+        let current =
+            present.secret(&secret.id).filter(|it| it.generated && it.spec.data != secret.spec.data)?;
+        let mut kept = gantry_model::secret::Secret::clone(secret);
+        kept.spec.data.clone_from(&current.spec.data);
+        Some(Change::force(Object::Secret(kept.into())))
+    }));
     apply(old, &changes)?;
     let changes = gantry_planner::usage::keep_records(old, present);
     apply(old, &changes)
@@ -342,7 +350,7 @@ fn differences(old: &State, present: &State) -> Vec<String> {
     let mut sentences = compare("Services", old.services(), present.services(), |it| {
         (&it.spec.name, (it.spec_since, it.staged_update.is_some()))
     });
-    // The contents of networks, secrets and configs are immutable.
+    // The contents of networks, secrets and configs are immutable, or are kept.
     sentences
         .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, ())));
     sentences.extend(compare("Secrets", old.secrets(), present.secrets(), |it| (&it.spec.name, ())));

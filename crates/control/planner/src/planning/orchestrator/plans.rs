@@ -75,7 +75,9 @@ fn follow_definitions(draft: &mut Draft<'_>, service: &mut Service, specs: Optio
         let next = timetable(&spec.schedule).ok().and_then(|times| times.next(draft.now.timestamp()));
         let due = std::mem::replace(&mut service.plans[index].next_at, next.map(Time::from));
         next.into_iter().for_each(|next| draft.wake(next.into()));
-        let Some(due) = due.filter(|due| *due <= draft.now && !service.spec.is_stopped()) else { continue };
+        let is_requested = name == BACKUP && backup::is_requested(draft, service, index);
+        let due = due.filter(|due| *due <= draft.now).or(is_requested.then_some(draft.now));
+        let Some(due) = due.filter(|_| !service.spec.is_stopped()) else { continue };
         if !has_work(&draft.state, service, &spec.work) {
             continue;
         }
@@ -139,6 +141,7 @@ fn follow_spec(draft: &mut Draft<'_>, service: &mut Service) {
 
 fn cancel(plan: &mut Plan, reason: &str) {
     (plan.state, plan.task_id, plan.message) = (PlanState::Canceled, None, reason.to_owned());
+    plan.step_started_at = None;
     plan.held.clear();
 }
 

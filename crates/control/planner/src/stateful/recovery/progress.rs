@@ -53,6 +53,13 @@ pub fn plan(state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
             let parent = backup::history(state, service).and_then(|it| it.parent.as_ref());
             backup::confirm(&after, service, parent.or(item.backup.as_ref()).cloned()).ok()
         }));
+        // Their containers have the archive read-only.
+        for service in state.persistent_services().filter(|it| backup::has_archive(state, it)) {
+            let mut spec = service.spec.clone();
+            spec.task_template.force_update += 1;
+            let updated = crate::edit::service_updated(service, service.version, spec, now);
+            changes.extend(updated.map(|it| Change::replace(crate::object::Object::Service(Box::new(it)))));
+        }
         return Plan { changes, wake_at: None };
     }
     let mut pass = Pass { state, status: stored.status.clone(), plan: Plan::default(), now, ids };
@@ -283,7 +290,7 @@ impl<'p> Pass<'p> {
 
     fn await_restore(&mut self, service: &Service, item: &RecoveredService) -> Next {
         let plan = service.plan(RESTORE).cloned().unwrap_or_default();
-        let is_dump = settings(self.state, service).is_some_and(|spec| spec.command.is_some());
+        let is_dump = settings(self.state, service).is_some_and(|it| it.command.is_some() && !it.has_archive);
         match plan.state {
             PlanState::Running | PlanState::Paused => {
                 let step = format!("{}: {}", describe(service, &plan), plan.message);

@@ -9,7 +9,7 @@ pub(super) enum Input {
     Network(NetworkId),
     Secret(SecretId),
     Config(ConfigId),
-    /// The location and the credentials of any backup repository.
+    /// The location and the credentials of any backup repository or archive.
     BackupRepository,
 }
 
@@ -26,6 +26,11 @@ impl Input {
         let networks = task.networks_attachments.iter().map(|it| Self::Network(it.network_id.clone()));
         let backup =
             task.operation.iter().filter(|it| it.kind.uses_repository()).map(|_| Self::BackupRepository);
-        secrets.chain(configs).chain(networks).chain(backup).collect()
+        secrets
+            .chain(configs)
+            .chain(networks)
+            .chain(backup)
+            .chain(task.has_archive().then_some(Self::BackupRepository))
+            .collect()
     }
 }

@@ -131,12 +131,14 @@ fn member_endpoints(state: &State, service: &Service, network: &NetworkId) -> Ve
         return Vec::new();
     };
     let aliases = aliases_in(state, service, stored).unwrap_or_default();
+    let is_fast = state.settings(&service.id).valid_stateful().is_some_and(|it| it.has_fast_failover);
     let endpoint = |mut own: member::MemberEndpoint<'_>| {
         qualify(state, &service.spec.labels, network, &mut own.names);
         Some(OverlayEndpoint {
             addresses: own.addresses.iter().filter_map(|address| address_of(address)).collect(),
             node_address: tunnel_address(state, own.node, network)?,
             names: own.names,
+            is_lost: is_fast.then(|| state.node(own.node).is_some_and(|node| node.status.gone)),
         })
     };
     member::endpoints(state, service, network, &aliases).into_iter().filter_map(endpoint).collect()
@@ -370,11 +372,13 @@ fn endpoint(
     };
     let mut names: Vec<String> = match task.shared_sandbox() {
         Some(_) => in_shared_sandbox_of(state, task).into_iter().flat_map(names_of).collect(),
-        None => return Some(OverlayEndpoint { addresses, node_address, names: names_of(task) }),
+        None => {
+            return Some(OverlayEndpoint { addresses, node_address, names: names_of(task), is_lost: None });
+        }
     };
     let mut seen = HashSet::new();
     names.retain(|name| seen.insert(name.clone()));
-    Some(OverlayEndpoint { addresses, node_address, names })
+    Some(OverlayEndpoint { addresses, node_address, names, is_lost: None })
 }
 
 /// Returns a container's DNS names.

@@ -8,6 +8,7 @@ use crate::error::ValidationError;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::state::State;
 use crate::validate;
+use gantry_model::id::SecretId;
 use gantry_model::network::NetworkSpec;
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::team::team_of;
@@ -26,6 +27,8 @@ pub enum Claim {
     Adopt(ObjectRef),
     /// The object exists, and stays as it is.
     Use(ObjectRef),
+    /// The object is one of the application's generated secrets, and gets this content, in base64.
+    Update(SecretId, String),
 }
 
 /// The reason that a deployment cannot use an existing object. The messages do not name the owner, whom the
@@ -97,7 +100,8 @@ impl Claimant<'_> {
         is_same.then(|| claim(ObjectRef::Network(id.clone()))).ok_or(Conflict::Settings)
     }
 
-    /// Decides about an existing secret. Empty data in `wanted` matches any content of an own secret.
+    /// Decides about an existing secret. Empty data in `wanted` matches any content of an own secret, and
+    /// other data replaces that of a generated one.
     ///
     /// # Errors
     ///
@@ -111,12 +115,13 @@ impl Claimant<'_> {
         if existing.generated != is_generated {
             return Err(if is_generated { Conflict::Generated } else { Conflict::Foreign });
         }
-        self.data(
-            ObjectRef::Secret(existing.id.clone()),
-            existing.application.as_deref(),
-            &existing.spec,
-            wanted,
-        )
+        let (object, owner) = (ObjectRef::Secret(existing.id.clone()), existing.application.as_deref());
+        match self.data(object, owner, &existing.spec, wanted) {
+            Err(Conflict::Content) if is_generated && owner.is_some() && !wanted.data.is_empty() => {
+                Ok(Claim::Update(existing.id.clone(), wanted.data.clone()))
+            }
+            claim => claim,
+        }
     }
 
     /// Decides about an existing config, like [`Self::secret`].
@@ -170,7 +175,11 @@ fn has_settings(stored: &NetworkSpec, wanted: &NetworkSpec) -> bool {
 impl Claim {
     /// Returns whether this is a claim on the existing `object`.
     pub(super) fn is_on(&self, object: &ObjectRef) -> bool {
-        matches!(self, Self::Adopt(own) | Self::Use(own) if own == object)
+        match self {
+            Self::Create(_) => false,
+            Self::Adopt(own) | Self::Use(own) => own == object,
+            Self::Update(id, _) => matches!(object, ObjectRef::Secret(other) if other == id),
+        }
     }
 
     /// Returns the change that creates or adopts the object, if it needs one. A generated secret records the
@@ -201,8 +210,14 @@ impl Claim {
                 let mut secret = Box::new(Secret::clone(secret));
                 return Ok(record(&mut secret, volumes).then(|| Change::replace(Object::Secret(secret))));
             }
+            Self::Update(id, data) if let Some(secret) = state.secret(id) => {
+                let mut secret = Box::new(Secret::clone(secret));
+                record(&mut secret, volumes);
+                secret.spec.data.clone_from(data);
+                return Ok(Some(Change::replace(Object::Secret(secret))));
+            }
             Self::Use(object) if state.version_of(object).is_some() => return Ok(None),
-            Self::Adopt(_) | Self::Use(_) => None,
+            Self::Adopt(_) | Self::Use(_) | Self::Update(..) => None,
         };
         let owner = match &mut object {
             Some(Object::Network(network)) => &mut network.application,

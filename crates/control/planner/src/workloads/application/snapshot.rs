@@ -7,7 +7,7 @@ use crate::change::Change;
 use crate::error::ValidationError;
 use crate::state::State;
 use crate::status::answers;
-use crate::volume;
+use crate::{addon, volume};
 use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, Node};
 use gantry_model::operation_status::OperationState;
@@ -139,7 +139,44 @@ pub fn plan(state: &State, name: &str) -> Result<Option<DataSnapshot>, Validatio
     check(state, name, &nodes).map_err(|reason| {
         ValidationError::Precondition(format!("cannot take a snapshot of application {name}: {reason}"))
     })?;
-    Ok((!nodes.is_empty()).then(|| DataSnapshot { nodes, ..DataSnapshot::default() }))
+    let addons = addon::archived(state, name);
+    Ok((!nodes.is_empty() || !addons.is_empty()).then(|| DataSnapshot {
+        nodes,
+        addons,
+        ..DataSnapshot::default()
+    }))
+}
+
+/// Leaves only those add-ons in `snapshot` that a rollback of the application `name` can restore, and
+/// describes the others. `describe` names a client, as far as the user may know it.
+pub fn select_addons(
+    state: &State,
+    name: &str,
+    snapshot: &mut DataSnapshot,
+    describe: impl Fn(&Service) -> String,
+) -> Vec<String> {
+    let (clients, bound, time) =
+        (addon::clients(state), addon::archived(state, name), snapshot.point_in_time);
+    let mut omitted = Vec::new();
+    snapshot.addons.retain(|id| {
+        let Some(service) = state.service(id) else { return false };
+        let addon = service.spec.labels.get(LABEL_STACK).map_or("", String::as_str);
+        let all = clients.get(addon).into_iter().flatten();
+        let others =
+            BTreeSet::from_iter(all.filter(|it| !is_part_of(&it.spec.labels, name)).map(|it| describe(it)));
+        let reason = if !bound.contains(id) {
+            "no longer bound, or without backups".to_owned()
+        } else if !others.is_empty() {
+            format!("also used by {}", Vec::from_iter(others).join(" and "))
+        } else if time.and_then(|time| crate::backup::at(state, service, time)).is_none() {
+            "it has no backup".to_owned()
+        } else {
+            return true;
+        };
+        omitted.push(format!("add-on {addon} ({reason})"));
+        false
+    });
+    omitted
 }
 
 /// Returns the snapshot that was taken when the release `number` was replaced.

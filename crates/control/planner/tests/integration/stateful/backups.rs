@@ -460,3 +460,44 @@ fn a_restore_cannot_be_left_half_done() {
     world.control("restore", PlanCommand::Cancel);
     assert!(is_refused(&world, PlanCommand::Cancel));
 }
+
+const ARCHIVE: [(&str, &str); 3] =
+    [("backup.archive", "true"), ("backup.command", "save"), ("backup.restore-command", "load")];
+
+#[test]
+fn a_node_gets_an_archive_only_if_the_service_has_backups() {
+    let archives = |world: &World| {
+        [1, 2]
+            .map(|it| gantry_planner::assignment(&world.state, &node(it)).archives.len())
+            .iter()
+            .sum::<usize>()
+    };
+    assert_eq!(archives(&deployed(1, &ARCHIVE).0), 1);
+
+    let mut world = cluster(2);
+    world.init_backups();
+    let mut spec = database(1, &[&ARCHIVE[..], &[("backup", "false")]].concat());
+    let container = spec.task_template.container_spec.as_mut().expect("a container");
+    container.labels.insert("gantry.backup".into(), "true".into());
+    world.deploy_members(spec);
+    assert_eq!(archives(&world), 0);
+}
+
+#[test]
+fn a_requested_backup_that_has_failed_is_repeated_after_a_delay() {
+    let (mut world, db) = deployed(1, &ARCHIVE);
+    let task = world.running(&db).remove(0);
+    let report = gantry_model::member::HealthReport::parse("backup=due").map(Box::new);
+    let container_status = Some(TaskContainerStatus { report, ..Default::default() });
+    let status = TaskStatus { container_status, ..task.status.clone() };
+    world.apply(&[Change::Status { task: task.id.clone(), status }]);
+    world.step();
+    assert_eq!(world.plan_of(&db, "backup").state, PlanState::Running);
+    world.now += SignedDuration::from_mins(6);
+    world.run_plan(&db, |_, _| None);
+    world.steps(2);
+    assert_eq!(world.plan_of(&db, "backup").state, PlanState::Failed);
+    world.now += SignedDuration::from_mins(6);
+    world.step();
+    assert_eq!(world.plan_of(&db, "backup").state, PlanState::Running);
+}

@@ -258,6 +258,7 @@ fn a_recovery_gets_the_backup_that_was_last_taken_or_restored() {
         let history = backup::history(&world.state, &world.service(&db)).expect("a history");
         let (origin, id) = (history.origin.clone(), history.latest().expect("a backup").id.clone());
         BackupRef {
+            target: Default::default(),
             destination: NAME.into(),
             repository: repository_path(&world.service(&db).spec),
             origin,

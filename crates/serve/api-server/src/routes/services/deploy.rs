@@ -238,6 +238,8 @@ pub(super) struct Admission<'a> {
     response: DeployResponse,
     /// The specs of the services that need new containers, in the form that the managers would store.
     new_tasks: Vec<ServiceSpec>,
+    /// The add-ons that a rollback with data leaves as they are, each with the reason.
+    omitted_addons: Vec<String>,
 }
 
 impl<'a> Admission<'a> {
@@ -265,6 +267,7 @@ impl<'a> Admission<'a> {
             objects: Vec::new(),
             response,
             new_tasks: Vec::new(),
+            omitted_addons: Vec::new(),
         }
     }
 

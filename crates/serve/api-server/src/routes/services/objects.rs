@@ -167,7 +167,7 @@ impl Objects<'_> {
     /// Admits a generated secret, and adds its content to `contents`, which templates refer to.
     fn generated(
         &self,
-        GeneratedSecret { spec, template, .. }: &GeneratedSecret,
+        GeneratedSecret { spec, template, regenerate, .. }: &GeneratedSecret,
         contents: &mut BTreeMap<String, String>,
     ) -> Result<Claim, ApiError> {
         let (mut spec, existing) = (spec.clone(), self.existing_secret(&spec.name));
@@ -182,10 +182,14 @@ impl Objects<'_> {
                 text = text.replace(&format!("{{{name}}}"), content);
             }
             spec.data = DataSpec::encoded(text.as_bytes());
-        } else if spec.data.is_empty() && existing.is_none() {
+        } else if spec.data.is_empty() && (existing.is_none() || *regenerate) {
             spec.data = DataSpec::encoded(Digest::from_content(&random::<32>()?).hex().as_bytes());
         }
-        let content = existing.map_or(&spec, |it| &it.spec).content().unwrap_or_default();
+        let content = existing
+            .filter(|_| spec.data.is_empty())
+            .map_or(&spec, |it| &it.spec)
+            .content()
+            .unwrap_or_default();
         contents.insert(spec.name.clone(), String::from_utf8_lossy(&content).into_owned());
         let claim = self.secret(spec, true)?;
         // A template would copy the content into a new secret.
@@ -209,7 +213,29 @@ impl Objects<'_> {
             Claim::Adopt(object) if !self.principal.may(&resource.operation(Verb::Delete)) => {
                 Ok(Claim::Use(object))
             }
+            claim @ Claim::Update(..) => {
+                self.principal.require(&resource.operation(Verb::Update))?;
+                self.check_shares(resource).map(|()| claim)
+            }
             claim => Ok(claim),
         }
+    }
+
+    /// Refuses new content for a secret while a team whose share has ended would receive it.
+    fn check_shares(&self, secret: &Resource) -> Result<(), ApiError> {
+        let operation = secret.operation(Verb::Use);
+        let former = self.claimant.state.services().iter().find(|service| {
+            let (team, container) =
+                (team_of(&service.spec.labels), &service.spec.task_template.container_spec);
+            container.iter().flat_map(|it| &it.secrets).any(|it| it.secret_name == secret.name)
+                && team != self.claimant.team
+                && !self.principal.policy.team_may(team, &operation)
+        });
+        let Some(service) = former else { return Ok(()) };
+        let team = self.principal.describe_team(&service.spec.labels);
+        Err(ApiError::conflict(format!(
+            "a service of {team} would receive its new content, although it is no longer shared with that team. That \
+             service must be removed first"
+        )))
     }
 }

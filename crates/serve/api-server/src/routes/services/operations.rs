@@ -82,7 +82,7 @@ pub async fn roll_back(
         Admission::new(&daemon, &principal, &state, &name, Source::Rollback(release.number), body.dry_run);
     let data =
         body.with_data.then(|| snapshot::find(&state, &name, release.number)).transpose().map_err(refused)?;
-    let mut response = admission.with_data(data.cloned()).deploy(deployment).await?;
+    let mut response = admission.with_data(data.cloned())?.deploy(deployment).await?;
     // An earlier secret may contain a revoked password.
     for (key, change) in &response.services {
         let ServiceChange::Update(fields) = change else { continue };

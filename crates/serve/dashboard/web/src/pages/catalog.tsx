@@ -1,7 +1,7 @@
 // The catalog: lists templates, installs them, and manages their sources.
 
 import { useState } from "preact/hooks";
-import { filters, get, type Json } from "../api";
+import { filters, get, read, type Json } from "../api";
 import { carryOut, order, type Order } from "../application";
 import { ApplicationLink, Remove } from "../everywhere";
 import { askForm } from "../form";
@@ -12,7 +12,7 @@ import { ago, quoted } from "../words";
 
 interface Parameter {
   Name: string;
-  Type: "string" | "integer" | "boolean" | "choice" | "port" | "hostname" | "password";
+  Type: "string" | "integer" | "boolean" | "choice" | "port" | "hostname" | "size" | "password";
   Description: string;
   /** Null if the parameter is required. */
   Default: string | number | boolean | null;
@@ -28,16 +28,16 @@ interface Template {
 
 const CATALOGS = "/gantry/resources/catalog";
 /** Each listing runs a worker on the manager, and catalogs rarely change. */
-const REFRESH = 600_000;
+export const REFRESH = 600_000;
 
-async function readTemplates(): Promise<Template[]> {
+export async function readTemplates(): Promise<Template[]> {
   const { error, templates } = await order({ Name: "catalog", Act: "templates" });
   if (error) throw new Error(error);
   return templates;
 }
 
 /** Runs commands on the manager, and renders the output of the last one. */
-function useCommand(failure: string) {
+export function useCommand(failure: string) {
   const [output, setOutput] = useState("");
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
@@ -56,12 +56,14 @@ function useCommand(failure: string) {
 
 /** Returns the parameters of an application, if it was installed from this template. */
 async function readValues(template: string, name: string, signal: AbortSignal): Promise<Record<string, string>> {
+  const addon = await read("here", "InspectAddon", { name }, signal).catch(() => undefined);
+  if (addon?.Template === template) return addon.Parameters;
   const [service] = await get("here", `/services?${filters({ label: [`com.docker.stack.namespace=${name}`] })}`, signal).catch(() => []);
   const labels = service?.Spec.TaskTemplate.ContainerSpec.Labels;
   return labels?.["org.gantry.template"] === template ? JSON.parse(labels["org.gantry.template.values"]) : {};
 }
 
-function Input({ parameter, given, onChange }: { parameter: Parameter; given?: string; onChange: (value: string) => void }) {
+export function Input({ parameter, given, onChange }: { parameter: Parameter; given?: string; onChange: (value: string) => void }) {
   const { Name: name, Type: type, Description: description, Default: initial, Options: options } = parameter;
   const help = description && <span class="quiet">{description}</span>;
   if (type === "password") return <p>{name}: generated and stored as a secret. {help}</p>;

@@ -55,6 +55,21 @@ export async function templates(page) {
   await press(page, "Install");
   await see(page, "Installation complete");
   await see(page, "addons: {ETCD_URL: etcd}");
+  await open(page, "Add-ons");
+  await inspect(page, "Add-ons");
+  await follow(page, "etcd");
+  await press(page, "Show URL");
+  await see(page, /http:\/\/app:\w{64}@etcd:2379/);
+  await inspect(page, "an add-on");
+  await page.getByLabel("memory").fill("300m");
+  await press(page, "Apply");
+  await see(page, "The add-on was updated");
+  await press(page, "Rotate password");
+  await page.getByRole("dialog").getByRole("button", { name: "Rotate", exact: true }).click();
+  await see(page, "has a new password");
+  await press(page, "Remove");
+  await page.getByRole("dialog").getByRole("button", { name: "Remove", exact: true }).click();
+  await see(page, "No add-ons");
 }
 
 /** Run as a limited user. The repository `other` belongs to root. */

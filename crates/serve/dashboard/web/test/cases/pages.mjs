@@ -2,7 +2,7 @@
 
 import { cell, check, curve, findings, follow, inspect, LONG, open, overhear, press, see, tab } from "../steps.mjs";
 
-const PAGES = ["Overview", "Applications", "Services", "Containers", "Nodes", "Traffic", "Ingress", "Networks", "Volumes", "Images", "Secrets", "Access", "Notifications", "Timeline", "Events"];
+const PAGES = ["Overview", "Applications", "Add-ons", "Services", "Containers", "Nodes", "Traffic", "Ingress", "Networks", "Volumes", "Images", "Secrets", "Access", "Notifications", "Timeline", "Events"];
 
 /** Both `talker` tasks log an error, then 3000 lines, then one tick per second. */
 async function logs(page) {

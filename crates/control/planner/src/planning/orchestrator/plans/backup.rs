@@ -14,9 +14,32 @@ use gantry_model::plan::{
 use gantry_model::service::Service;
 use gantry_model::time::Time;
 use gantry_resources::backup_history::{BackupRecord, OriginState};
+use std::time::Duration;
 
 /// How many expired backups a history lists while they cannot be deleted.
 const MAX_EXPIRED: usize = 500;
+/// How long after a backup a member's request for one is taken to be a new request.
+const REQUEST_DELAY: Duration = Duration::from_secs(15);
+/// How long after a backup that has not succeeded a member's request starts the next.
+const REQUEST_RETRY_DELAY: Duration = Duration::from_mins(5);
+
+/// Returns whether the health check of a ready member asks for a backup, and the plan at `index` may take
+/// one.
+pub fn is_requested(draft: &mut Draft<'_>, service: &mut Service, index: usize) -> bool {
+    let ready = member::ready(&draft.state, service);
+    let is_due = ready.values().any(|task| task.report().is_some_and(|report| report.is_backup_due));
+    let plan = &mut service.plans[index];
+    is_due
+        && match plan.state {
+            PlanState::Idle => true,
+            PlanState::Running | PlanState::Paused => false,
+            PlanState::Complete => draft.passed(plan.succeeded_at, REQUEST_DELAY),
+            // Waiting is the current step of such a plan.
+            PlanState::Canceled | PlanState::Failed => {
+                draft.passed(Some(*plan.step_started_at.get_or_insert(draft.now)), REQUEST_RETRY_DELAY)
+            }
+        }
+}
 
 /// Returns whether one snapshot covers all of a replica's data. Snapshots of several volumes would be taken
 /// at different times, so a database and its log would not match.

@@ -54,6 +54,15 @@ pub fn files_of(replica: &Task) -> TaskSpec {
     TaskSpec { container_spec, ..TaskSpec::default() }
 }
 
+/// Returns a spec that has only the generated secrets of `replica`, whose content may have changed since it
+/// started.
+pub fn generated_secrets_of(state: &State, replica: &Task) -> TaskSpec {
+    let all = replica.spec.container_spec.iter().flat_map(|container| &container.secrets);
+    let generated = all.filter(|it| state.secret(&it.secret_id).is_some_and(|secret| secret.generated));
+    let container = ContainerSpec { secrets: generated.cloned().collect(), ..ContainerSpec::default() };
+    TaskSpec { container_spec: Some(container).filter(|it| !it.secrets.is_empty()), ..TaskSpec::default() }
+}
+
 fn container(service: &Service, mut spec: ContainerSpec, job: &JobStep) -> ContainerSpec {
     (spec.command, spec.args) = (job.command.clone(), Vec::new());
     if !job.image.is_empty() {

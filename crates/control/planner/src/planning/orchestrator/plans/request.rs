@@ -85,7 +85,7 @@ pub fn apply(state: &State, service: &str, request: &PlanRequest, now: Timestamp
                 ));
             }
             check_not_moving(state, volume::service_records(state, &service))?;
-            if spec.restore_command.is_none() {
+            if spec.restore_command.is_none() || spec.has_archive {
                 check_nodes_available(state, &service)?;
             }
             // Its parts would not match, and its retention could delete the backup that is being restored.

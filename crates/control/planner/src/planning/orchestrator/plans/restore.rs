@@ -1,7 +1,7 @@
 //! The steps of a restore, and those that undo it.
 
 use super::build::{Steps, any};
-use crate::backup::{edit, has_replica_parts, host_paths, volumes};
+use crate::backup::{edit, has_archive, has_replica_parts, host_paths, volumes};
 use crate::draft::Draft;
 use crate::index::is_live;
 use crate::member;
@@ -38,8 +38,10 @@ pub fn recovery_steps(
 ) -> Vec<Step> {
     let (mut steps, id) = (Steps::new(service), new_id(now));
     let mut add = |phase, action| steps.for_each(phase, slots.iter().copied(), &action);
-    let (has_files, has_parts) =
-        (!host_paths(state, service).files.is_empty(), has_replica_parts(state, service));
+    let (has_files, has_parts) = (
+        !host_paths(state, service).files.is_empty(),
+        has_replica_parts(state, service) || has_archive(state, service),
+    );
     if has_files || has_parts {
         add(RECOVER, Action::ForceStop);
     }
@@ -62,12 +64,12 @@ pub fn is_recovery(plan: &Plan) -> bool {
 /// Returns the steps that restore a backup. No running replica stops until all parts have been verified.
 pub fn steps(state: &State, service: &Service, spec: &BackupSpec, backup: BackupRef, now: Time) -> Vec<Step> {
     let (mut steps, id) = (Steps::new(service), new_id(now));
-    if let Some(command) = spec.restore_command.clone() {
+    if let Some(command) = spec.restore_command.clone().filter(|_| !spec.has_archive) {
         let load = Action::Execute(OperationKind::Load { backup, command, restore: id });
         steps.for_replica("restore", any(state, service).unwrap_or_default(), [load, Action::Wait]);
         return steps.all;
     }
-    if !has_replica_parts(state, service) {
+    if !has_replica_parts(state, service) && !spec.has_archive {
         let restore = Action::Execute(OperationKind::RestoreFiles(backup));
         steps.for_each("restore", any(state, service), &restore);
         return steps.all;

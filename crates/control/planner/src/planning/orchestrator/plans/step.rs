@@ -370,13 +370,29 @@ impl Runner<'_, '_> {
             self.plan().warning =
                 "the backup is much smaller than earlier ones. See `gantry alert ls`".to_owned();
         }
+        let archive = crate::backup::settings(&self.draft.state, self.service).filter(|it| it.has_archive);
+        let archive_restore_command = archive.and_then(|it| it.restore_command.clone());
+        let (mut env, is_recovery) = (self.environment(slot), restore::is_recovery(self.plan()));
+        if let Some(backup) = kind.restored().filter(|_| archive_restore_command.is_some()) {
+            let own = crate::backup::latest(&self.draft.state, self.service).filter(|_| !is_recovery);
+            let is_own = own.is_some_and(|own| own.origin == backup.origin);
+            env.push(format!("GANTRY_RESTORE_TARGET={}", backup.target));
+            env.push(format!("GANTRY_RESTORE_SAME_ORIGIN={is_own}"));
+        }
+        let spec = match kind {
+            OperationKind::Verify(_) => job::files_of(&host),
+            OperationKind::Download(..) if archive_restore_command.is_some() => job::files_of(&host),
+            OperationKind::Run(_) => job::generated_secrets_of(&self.draft.state, &host),
+            _ => Default::default(),
+        };
         let operation = Operation {
             host: host.id.clone(),
             volumes: Vec::new(),
             kind,
             host_paths,
-            is_recovery: restore::is_recovery(self.plan()),
-            env: self.environment(slot),
+            is_recovery,
+            archive_restore_command,
+            env,
             repository: None,
         };
         let now = Some(self.draft.now);
@@ -391,15 +407,13 @@ impl Runner<'_, '_> {
             status: TaskStatus { timestamp: now, state: TaskState::Assigned, ..TaskStatus::default() },
             desired_state: TaskState::Complete,
             operation: Some(Box::new(operation)),
+            spec: spec.into(),
             ..Task::default()
         };
         if let Some(step) = task.plan_job().cloned()
             && let Err(reason) = job::complete(&self.draft.state, self.service, &host, &step, &mut task)
         {
             return Progress::Failed(reason.to_string());
-        }
-        if task.operation.as_ref().is_some_and(|it| matches!(it.kind, OperationKind::Verify(_))) {
-            task.spec = job::files_of(&host).into();
         }
         self.plan().task_id = Some(task.id.clone());
         let progress = self.watch(&task);

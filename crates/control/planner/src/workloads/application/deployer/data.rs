@@ -1,9 +1,9 @@
 //! The steps of a deployment that take a snapshot of the data, or return to one.
 //!
 //! ```text
-//! Snapshot ───────────────────────────────────▶ ReleasePorts
-//! CopyData ──▶ StopServices ──▶ SwapData ─────▶ ReleasePorts
-//!    └──────────────┴──────────────┴─ error ──▶ RevertData ──▶ failed
+//! Snapshot ─────────────────────────────────────────────────▶ ReleasePorts
+//! CopyData ──▶ StopServices ──▶ SwapData ──▶ RestoreAddons ─▶ ReleasePorts
+//!    └──────────────┴──────────────┴──────────────┴─ error ─▶ RevertData ──▶ failed
 //! ```
 
 use super::{Step, Timers};
@@ -12,12 +12,15 @@ use crate::change::Change;
 use crate::edit::service_switched;
 use crate::index::holds_resources;
 use crate::object::{Object, ObjectRef};
+use crate::plan_spec::RESTORE;
+use crate::plans;
 use crate::state::State;
+use gantry_model::backup::RestoreTarget;
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::is_transient;
 use gantry_model::node::NodeState;
 use gantry_model::operation_status::OperationState;
-use gantry_model::plan::{Operation, OperationKind};
+use gantry_model::plan::{Action, Operation, OperationKind, Plan, PlanRequest, PlanState};
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use gantry_resources::application::{Application, Stage};
@@ -140,6 +143,9 @@ impl Step<'_> {
     }
 
     fn create_tasks(&mut self, snapshot: &DataSnapshot, kind: &OperationKind) -> Progress {
+        if snapshot.nodes.is_empty() {
+            return Progress::Done;
+        }
         // A task belongs to a service. A transient job would remove it.
         let all = services(&self.state, &self.application.metadata.name);
         let Some(service) = all.filter(|it| !is_transient(&it.spec)).min_by_key(|it| &it.id).cloned() else {
@@ -152,6 +158,7 @@ impl Step<'_> {
                 kind: kind.clone(),
                 host_paths: data.host_paths.clone(),
                 is_recovery: false,
+                archive_restore_command: None,
                 env: Vec::new(),
                 repository: None,
             };
@@ -171,12 +178,15 @@ impl Step<'_> {
             self.status.tasks.push(task.id.clone());
             self.extend(vec![Change::create(Object::Task(Box::new(task)))]);
         }
-        if snapshot.nodes.is_empty() { Progress::Done } else { Progress::Waiting }
+        Progress::Waiting
     }
 
     fn finish_snapshot(&mut self) {
         let now = self.now.into();
-        self.edit_snapshot(|snapshot| snapshot.taken_at = Some(now));
+        self.edit_snapshot(|snapshot| {
+            snapshot.taken_at = Some(now);
+            snapshot.point_in_time.get_or_insert(now);
+        });
         self.status.stage = Stage::ReleasePorts;
     }
 
@@ -210,6 +220,7 @@ impl Step<'_> {
                 self.run_on_nodes(&own, &kind, timers)
             }
             Stage::StopServices => self.stop_services(timers),
+            Stage::RestoreAddons => self.restore_addons(&own, timers),
             // A user may have started a service, or a node may have come back with its containers.
             _ if self.status.has_swapped
                 && self.status.tasks.is_empty()
@@ -225,11 +236,18 @@ impl Step<'_> {
             (Progress::Waiting, _) => {}
             (Progress::Done, Stage::CopyData) => self.status.stage = Stage::StopServices,
             (Progress::Done, Stage::StopServices) => {
+                let now = self.now.into();
+                self.edit_snapshot(|snapshot| snapshot.point_in_time = Some(now));
                 (self.status.stage, self.status.has_swapped) = (Stage::SwapData, true)
             }
-            (Progress::Done, Stage::SwapData) => self.finish_snapshot(),
-            (Progress::Done, _) => self.restart_services(),
-            (Progress::Failed(_), Stage::RevertData) if !self.status.has_swapped => self.restart_services(),
+            (Progress::Done, Stage::SwapData) if !own.addons.is_empty() => {
+                self.status.stage = Stage::RestoreAddons
+            }
+            (Progress::Done, Stage::SwapData | Stage::RestoreAddons) => self.finish_snapshot(),
+            (Progress::Done, _) => self.restart_services(&own),
+            (Progress::Failed(_), Stage::RevertData) if !self.status.has_swapped => {
+                self.restart_services(&own)
+            }
             (Progress::Failed(reason), Stage::RevertData) if self.has_timed_out(timers) => {
                 self.status.state = OperationState::Failed;
                 self.status.error += &format!(
@@ -243,6 +261,56 @@ impl Step<'_> {
                 self.status.stage = Stage::RevertData;
             }
         }
+    }
+
+    /// Returns the plan with which this rollback restores an add-on, once it has started.
+    fn restore_plan<'s>(&self, addon: &'s Service, own: &DataSnapshot) -> Option<&'s Plan> {
+        let time = self.application.spec.restored_snapshot.as_ref()?.point_in_time?;
+        let plan = addon
+            .plan(RESTORE)
+            .filter(|it| own.point_in_time.is_some() && it.started_at >= own.point_in_time)?;
+        let target = plan.steps.iter().find_map(|step| match &step.action {
+            Action::Execute(kind) => Some(kind.restored()?.target),
+            _ => None,
+        });
+        (target == Some(RestoreTarget::Time(time))).then_some(plan)
+    }
+
+    /// Restores one add-on after the other. A restore that fails undoes itself.
+    fn restore_addons(&mut self, own: &DataSnapshot, timers: &mut Timers) -> Progress {
+        let time = self.application.spec.restored_snapshot.as_ref().and_then(|it| it.point_in_time);
+        let (state, has_timed_out) = (self.state.clone(), self.has_timed_out(timers));
+        for service in own.addons.iter().filter_map(|id| state.service(id)) {
+            let name = &service.spec.name;
+            let failed = |reason: &str| Progress::Failed(format!("service {name}: {reason}"));
+            let backup = time.and_then(|time| crate::backup::at(&state, service, time));
+            match (self.restore_plan(service, own), backup) {
+                (Some(plan), _) if plan.state == PlanState::Complete => {}
+                // A plan that makes progress has a timeout of its own.
+                (Some(plan), _) if plan.state == PlanState::Running && !service.spec.is_stopped() => {
+                    return Progress::Waiting;
+                }
+                (Some(plan), _) if matches!(plan.state, PlanState::Running | PlanState::Paused) => {
+                    return if has_timed_out {
+                        failed("it is stopped, or its restore is paused")
+                    } else {
+                        Progress::Waiting
+                    };
+                }
+                (Some(plan), _) => return failed(&plan.message),
+                (None, None) => return failed("it has no backup"),
+                (None, Some(backup)) => {
+                    return match plans::apply(&state, name, &PlanRequest::Restore(backup), self.now) {
+                        Ok(changes) => {
+                            self.extend(changes);
+                            Progress::Waiting
+                        }
+                        Err(error) => failed(&error.to_string()),
+                    };
+                }
+            }
+        }
+        Progress::Done
     }
 
     fn switch(&mut self, service: &Service, runs: bool) {
@@ -268,11 +336,23 @@ impl Step<'_> {
         }
     }
 
-    fn restart_services(&mut self) {
+    fn restart_services(&mut self, own: &DataSnapshot) {
+        self.status.state = OperationState::Failed;
+        let is_rewound = |it: &Plan| it.state == PlanState::Complete || it.is_unfinished();
+        let addons = own.addons.iter().filter_map(|id| self.state.service(id));
+        let rewound = addons.filter(|it| self.restore_plan(it, own).is_some_and(is_rewound));
+        let names = Vec::from_iter(rewound.map(|it| it.spec.name.as_str())).join(", ");
+        if let Some(time) = own.point_in_time.filter(|_| !names.is_empty()) {
+            self.status.error += &format!(
+                ". The services stay stopped, because {names} may have the older data. Fix the cause and roll back \
+                 again, or run `gantry backup restore --time {} SERVICE` and start them",
+                time.timestamp()
+            );
+            return;
+        }
         for id in std::mem::take(&mut self.status.stopped) {
             self.state.service(&id).cloned().iter().for_each(|service| self.switch(service, true));
         }
-        self.status.state = OperationState::Failed;
         self.status.error += ". The application has its previous data and version";
     }
 }

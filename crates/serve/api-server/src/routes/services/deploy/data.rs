@@ -2,7 +2,7 @@
 
 use super::{Admission, Source};
 use crate::routes::jobs::refused;
-use gantry_auth::resource::Resource;
+use gantry_auth::resource::{Resource, sees_service};
 use gantry_http_server::ApiError;
 use gantry_model::duration;
 use gantry_model::service::Service;
@@ -16,16 +16,33 @@ use std::time::Duration;
 
 impl<'a> Admission<'a> {
     /// Makes a rollback return the data to `snapshot`.
-    pub fn with_data(mut self, snapshot: Option<DataSnapshot>) -> Self {
-        self.spec.restored_snapshot = snapshot;
-        self
+    pub fn with_data(mut self, snapshot: Option<DataSnapshot>) -> Result<Self, ApiError> {
+        let Some(mut snapshot) = snapshot else { return Ok(self) };
+        let describe = |client: &Service| match sees_service(self.principal, &client.spec) {
+            true => format!("service {}", client.spec.name),
+            false => "another service".to_owned(),
+        };
+        self.omitted_addons = snapshot::select_addons(self.before, self.name, &mut snapshot, describe);
+        if snapshot.nodes.is_empty() && snapshot.addons.is_empty() {
+            let omitted =
+                String::from_iter(self.omitted_addons.iter().map(|it| format!(". Not rewound: {it}")));
+            return Err(ApiError::conflict(format!(
+                "{} has no data of its own to roll back{omitted}",
+                self.name
+            )));
+        }
+        for addon in snapshot.addons.iter().filter_map(|id| self.before.service(id)) {
+            self.principal.require(&Resource::service(addon).operation(Verb::Update))?;
+        }
+        self.spec.restored_snapshot = Some(snapshot);
+        Ok(self)
     }
 
     /// Returns the snapshot that the release is to record.
     pub(super) fn snapshot(&mut self, request: &DeployRequest) -> Result<Option<DataSnapshot>, ApiError> {
         if let Some(restored) = &self.spec.restored_snapshot {
-            let nodes = restored.nodes.clone();
-            return Ok(Some(DataSnapshot { nodes, is_set_aside: true, ..DataSnapshot::default() }));
+            let (nodes, addons) = (restored.nodes.clone(), restored.addons.clone());
+            return Ok(Some(DataSnapshot { nodes, addons, is_set_aside: true, ..DataSnapshot::default() }));
         }
         if request.snapshot && request.release_source.is_none() {
             let warning =
@@ -47,10 +64,17 @@ impl<'a> Admission<'a> {
         let age = self.daemon.cluster.now().duration_since(time).as_secs().max(0).unsigned_abs();
         let age = duration::format(Duration::from_secs(if age < 600 { age } else { age / 60 * 60 }));
         let omitted = snapshot::omitted(self.before, self.name, restored);
-        let omitted =
-            Vec::from_iter(omitted.iter().map(String::as_str).chain(["add-ons and other external services"]));
+        let omitted = omitted.iter().chain(&self.omitted_addons).map(String::as_str);
+        let other = if restored.addons.is_empty() {
+            "add-ons and other external services"
+        } else {
+            "other external services"
+        };
+        let omitted = Vec::from_iter(omitted.chain([other]));
+        let addons = restored.addons.iter().filter_map(|id| self.before.service(id));
+        let addons = String::from_iter(addons.map(|it| format!(" and of service {}", it.spec.name)));
         Some(format!(
-            "the data of {} returns to {time:.0}, which was {age} ago. Not rewound: {}. The data that was written \
+            "the data of {}{addons} returns to {time:.0}, which was {age} ago. Not rewound: {}. The data that was written \
              since then is set aside",
             self.name,
             omitted.join(", ")
@@ -65,7 +89,7 @@ impl<'a> Admission<'a> {
         Proposal { state: self.before, application: self.name, request, is_restore }
     }
 
-    /// Refuses a second writer, and a switch to other data that the user has not asked for.
+    /// Refuses a second writer. Asks before a switch to other data, and before members are removed.
     pub(super) fn check_data(&mut self, proposal: Proposal<'_>) -> Result<(), ApiError> {
         let (request, principal) = (proposal.request, self.principal);
         let may_read = |service: &Service| principal.may(&Resource::service(service).operation(Verb::Read));
@@ -94,6 +118,7 @@ impl<'a> Admission<'a> {
         };
         let (implicit, data) =
             (switches.iter().filter(|it| !it.is_explicit), self.describe_data_rollback().or_else(unfinished));
+        let data = Vec::from_iter(data.into_iter().chain(proposal.removed_members()));
         let implicit = Vec::from_iter(implicit.map(ToString::to_string).chain(data.clone()));
         if !request.confirmed && !implicit.is_empty() {
             let error = ApiError::conflict(implicit.join("\n"));
