@@ -97,7 +97,7 @@ struct Control {
     at: Instant,
     /// The peer's tunnel MTU.
     full: u32,
-    /// Time since which the peer has been listening for probes without interruption.
+    /// Time since which the peer has been reachable and listening for probes without interruption.
     listening: Instant,
     /// For each probe size, the time at which the peer last received a probe of that size from this node.
     heard: BTreeMap<u32, Instant>,
@@ -168,6 +168,12 @@ impl Paths {
             let heard = heard.iter().take(64).map(|(size, ago)| (*size, then(*ago))).collect();
             // Clamp to the grace period, because longer durations are equivalent.
             let listening = then(listening.min(millis(GRACE_PERIOD)));
+            // After a partition, the control packets may arrive again before the probes do.
+            let listening = match &peer.control {
+                Some(last) if now.saturating_duration_since(last.at) >= WINDOW => now,
+                Some(last) => listening.max(last.listening),
+                None => listening,
+            };
             peer.control = Some(Control { at: now, full, listening, heard });
         }
     }
@@ -449,6 +455,17 @@ mod tests {
         test.control(1, &[SMALL_PROBE_SIZE, 1450]);
         assert_eq!(test.states(2), [PathState::Ok; 2]);
         assert_eq!(test.states(9), [PathState::Unreachable; 2]);
+    }
+
+    #[test]
+    fn a_partition_that_has_healed_is_not_called_a_blocked_port() {
+        let mut test = Test::new();
+        test.control(5, &[]);
+        for (seconds, state) in [(30, PathState::Pending), (32, PathState::Pending), (34, PathState::Blocked)]
+        {
+            test.control(seconds, &[]);
+            assert_eq!(test.states(seconds), [state; 2]);
+        }
     }
 
     #[test]
