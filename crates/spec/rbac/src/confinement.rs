@@ -72,7 +72,7 @@ impl Confinement {
         let (name, is_branch) = (operation.name, self.level == Level::Branch);
         let owner = operation.labels.get(LABEL_STACK);
         let is_allowed = |name: &str| is_branch && self.allowed.iter().any(|it| it == name);
-        // A service is bound to an add-on by its network and its URL.
+        // A service is bound to an add-on by its network, and its URL or a part of that.
         let is_binding = |suffix| name.strip_suffix(suffix).is_some_and(is_allowed);
         match operation.kind {
             Kind::Image if self.level == Level::Fork => Reference::parse(name).ok().is_none_or(|image| {
@@ -84,7 +84,11 @@ impl Confinement {
             Kind::Volume => self.is_own_name(name) && owner.is_none_or(|it| *it == self.application),
             Kind::Service | Kind::Job => owner == Some(&self.application) && self.is_own_name(name),
             Kind::Network => owner == Some(&self.application) || is_binding("_default"),
-            Kind::Secret => owner == Some(&self.application) || is_allowed(name) || is_binding("_url"),
+            Kind::Secret => {
+                owner == Some(&self.application)
+                    || is_allowed(name)
+                    || ["_url", "_user", "_password"].into_iter().any(is_binding)
+            }
             Kind::Config => owner == Some(&self.application) || is_allowed(name),
             // Any other path could have production's data, or a socket.
             Kind::HostMount => {
@@ -122,7 +126,8 @@ mod tests {
             (Verb::Use, Kind::Secret, "app_key", "", [false; 3]),
             (Verb::Use, Kind::Secret, "key", "", [true, false, false]),
             (Verb::Use, Kind::Secret, "db_url", "db", [true, false, false]),
-            (Verb::Use, Kind::Secret, "db_password", "db", [false; 3]),
+            (Verb::Use, Kind::Secret, "db_password", "db", [true, false, false]),
+            (Verb::Use, Kind::Secret, "db_internal", "db", [false; 3]),
             (Verb::Use, Kind::Network, "db_default", "db", [true, false, false]),
             (Verb::Use, Kind::Network, "shop_default", "shop", [false; 3]),
             (Verb::Use, Kind::Volume, "app_data", "", [true; 3]),
