@@ -26,7 +26,8 @@ for host in postgres-1 postgres-2 postgres-3 client; do
     ip netns add $host
     ip link add $host up master switch type veth peer name eth0 netns $host
     ip netns exec $host sh -ec "ip link set lo up; ip link set eth0 up; ip address add 10.0.0.$number/24 dev eth0
-        cd /proc/sys/net/ipv4; echo 10 > tcp_keepalive_time; echo 5 > tcp_keepalive_intvl; echo 3 > tcp_keepalive_probes"
+        cd /proc/sys/net/ipv4; echo 10 > tcp_keepalive_time; echo 5 > tcp_keepalive_intvl; echo 3 > tcp_keepalive_probes
+        echo 5 > tcp_retries2"
 done
 
 for role in postgres etcd client; do

@@ -18,6 +18,8 @@ services:
     deploy: {replicas: 3}
     networks: [coordination]
     volumes: [etcd:/data]
+    # etcd does not time out its streams, so after a partition a member would wait minutes for TCP's backoff.
+    sysctls: {net.ipv4.tcp_retries2: 5}
     configs:
       - {source: etcd-member, target: /usr/local/bin/member, mode: 0555}
     healthcheck: {test: [CMD, member, health], interval: 2s, timeout: 5s, start_period: 5m, start_interval: 1s}
