@@ -1,8 +1,8 @@
 //! The PostgreSQL add-on: point-in-time recovery, upgrades, readiness and fast failover.
 
 use super::{
-    POSTGRES, RECOVERY_TIMEOUT, Writer, build, client, client_file, create, import_base, place, signal_all,
-    stored, try_build,
+    POSTGRES, RECOVERY_TIMEOUT, SPARE, Writer, build, client, client_file, create, import_base, place,
+    signal_all, stored, try_build,
 };
 use crate::applications::Fixture;
 use crate::stateful::Members;
@@ -145,6 +145,8 @@ pub fn by_name(fixture: &Fixture) {
         "main/17/1/1/app_client, writer"
     );
     sql(&gantry, "main", "CREATE TABLE points AS SELECT '[1,2]'::vector AS point");
+    fixture.write("../typo/compose.yaml", &client_file(fixture).replace("URL: main", "URL: mian"));
+    assert!(try_build(fixture, "up -f typo/compose.yaml").err.contains("add-on mian not found"));
     assert!(gantry.fails("addon rm main").err.contains("app_client"));
 
     Destination::new(fixture);
@@ -155,13 +157,19 @@ pub fn by_name(fixture: &Fixture) {
     let settings = "SELECT current_setting('work_mem'), current_setting('shared_buffers')";
     assert_eq!((sql(&gantry, "main", settings).as_str(), image()), ("9MB|128MB", first_image));
     assert_eq!(gantry.ok("addon ls --format {{.Backup}}"), "ok");
+    let plan = try_build(fixture, "compose -p main rollback --dry-run");
+    assert!(plan.err.contains("main_postgres will no longer be backed up"), "{plan:?}");
     let container = db.container(1);
     let failed = try_build(fixture, "addon update main --set settings=no_such_setting=1");
     assert_eq!(db.container(1), container, "the check stops nothing");
     assert!(failed.code == 1 && failed.err.contains("no_such_setting"), "{failed:?}");
-    let failed = try_build(fixture, "addon update main --set pgvector=false");
+    let working_image = image();
+    let failed = try_build(fixture, "addon update main --rebuild --set pgvector=false");
     assert!(failed.code == 1 && failed.err.contains("has the extension vector"), "{failed:?}");
+    assert_eq!(image(), working_image);
     writer.check("after a failed update", true);
+    build(fixture, "addon update main --rebuild");
+    assert_ne!(image(), working_image);
 
     // A session with a retired password ends. Rollbacks and a restore of the state leave the passwords alone.
     let state = fixture.nodes.path("state").display().to_string();
@@ -208,9 +216,15 @@ pub fn by_name(fixture: &Fixture) {
     assert!(failed.code == 1 && failed.err.contains("wal_write"), "{failed:?}");
     assert_eq!(db.container(1), container, "the dry run stops nothing");
     sql(&gantry, "main", "DROP VIEW old");
+    fixture.up(&format!(
+        "{}    environment: {{RELEASE: new}}\nx-gantry: {{snapshot: true}}",
+        client_file(fixture)
+    ));
     let version = || sql(&gantry, "main", "SHOW server_version_num")[..2].to_owned();
     build(fixture, "addon update main --set version=18");
     writer.check("after the upgrade", true);
+    let refused = fixture.compose(&["rollback", "--with-data", "--yes"]);
+    assert!(refused.code == 1 && refused.err.contains("it had version 17"), "{refused:?}");
     assert_eq!((version().as_str(), sql(&gantry, "main", "TABLE points").as_str()), ("18", "[1,2]"));
     wait::until("the new version has a backup", RECOVERY_TIMEOUT, || {
         let text = gantry.ok("addon inspect main");
@@ -279,6 +293,8 @@ pub fn stale_replica(fixture: &Fixture) {
     place(fixture, "addon update --ha main");
     writer.check("with replicas", true);
     assert!(fixture.gantry().fails("addon update main --set ha=false").err.contains("would lose members"));
+    let refused = fixture.gantry().fails("service rollback main_postgres").err;
+    assert!(refused.contains("would lose these members: postgres-2, postgres-3"), "{refused}");
     let own = primary(db).slot;
     let [first, second] = [own % 3 + 1, (own + 1) % 3 + 1];
 
@@ -383,7 +399,18 @@ pub fn fast_failover(fixture: &Fixture) {
         writer.check(&format!("after {fault}"), true);
     };
     let link = |node, is_up| nodes.playground().set_link(node, is_up).expect("set the link");
-    survive("a partition", &|node| link(node, false), &|node| link(node, true));
+    survive("a partition", &|node| link(node, false), &|node| {
+        // A container that starts after the verdict gets the route too.
+        let (docker, list) =
+            (nodes.docker(SPARE), "ps -q --filter label=com.docker.swarm.service.name=app_client");
+        let id = docker.ok(list);
+        docker.ok(&format!("kill {id}"));
+        wait::until("the new client has an unreachable route", RECOVERY_TIMEOUT, || {
+            let routes = client(fixture, "cat /proc/net/route", "")?;
+            wait::that(docker.ok(list) != id && routes.contains("\t0205\t"), routes)
+        });
+        link(node, true);
+    });
 
     let pids = std::cell::RefCell::new(String::new());
     let freeze = |node| {

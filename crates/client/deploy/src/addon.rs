@@ -22,8 +22,10 @@ use gantry_model::backup::BackupHealth;
 use gantry_model::operation_status::{OperationState, OperationStatus, OperationType};
 use gantry_model::plan::PlanCommand;
 use gantry_model::team::DEFAULT_TEAM;
-use gantry_resources::addon::{Addon, LABEL_PARAMETERS, LABEL_TEMPLATE, PREVIOUS_VERSION};
-use template::LOGIN;
+use gantry_resources::addon::{
+    Addon, BACKUP, HA, LABEL_PARAMETERS, LABEL_TEMPLATE, PREVIOUS_VERSION, SETTINGS, SIZE, VERSION,
+};
+use template::{LOGIN, REBUILT_AT};
 
 /// The number of nodes that an add-on needs to survive the loss of one.
 const HA_NODES: i64 = 3;
@@ -124,12 +126,8 @@ fn print_binding(addon: &Addon, context: &Context) {
     }
 }
 
-fn value<'a>(addon: &'a Addon, parameter: &str) -> &'a str {
-    addon.parameters.get(parameter).map_or("", String::as_str)
-}
-
 async fn warn_about_nodes(addon: &Addon, context: &Context) -> Result<()> {
-    if value(addon, "ha") == "true" && project::info(context).await?.int("Swarm.Nodes") < HA_NODES {
+    if addon.has(HA) && project::info(context).await?.int("Swarm.Nodes") < HA_NODES {
         context.warn(format!(
             "with fewer than {HA_NODES} nodes, the add-on does not survive the loss of a node"
         ));
@@ -140,23 +138,25 @@ async fn warn_about_nodes(addon: &Addon, context: &Context) -> Result<()> {
 /// Returns `addon` with the `given` parameters, and the defaults of those that its template has gained.
 fn with_values(addon: &Addon, given: &Variables) -> Result<Addon> {
     let mut parameters = template::describe(&addon.template)?.values(given, &addon.parameters)?;
-    parameters.extend(addon.parameters.get(LOGIN).map(|login| (LOGIN.to_owned(), login.clone())));
+    let kept = addon.parameters.iter().filter(|(name, _)| [LOGIN, REBUILT_AT].contains(&name.as_str()));
+    parameters.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
     Ok(Addon { parameters, ..addon.clone() })
 }
 
 /// Refuses the changes that would lose data, or that a deployment cannot make.
 fn check_change(old: &Addon, new: &Addon) -> Result<()> {
-    let size =
-        |addon| Some(value(addon, "size")).filter(|it| !it.is_empty()).map(units::parse_bytes).transpose();
+    let size = |addon: &Addon| {
+        Some(addon.value(SIZE)).filter(|it| !it.is_empty()).map(units::parse_bytes).transpose()
+    };
     let (parameter, reason) = match (size(old)?, size(new)?) {
-        _ if value(old, "ha") == "true" && value(new, "ha") != "true" => ("ha", "it would lose members"),
-        (Some(old), Some(new)) if new < old => ("size", "a volume never shrinks"),
+        _ if old.has(HA) && !new.has(HA) => (HA, "it would lose members"),
+        (Some(old), Some(new)) if new < old => (SIZE, "a volume never shrinks"),
         (old, new) if old.is_some() != new.is_some() => {
-            ("size", "only a volume that was created with a size has one")
+            (SIZE, "only a volume that was created with a size has one")
         }
         _ => return Ok(()),
     };
-    let (name, wanted) = (&old.name, value(new, parameter));
+    let (name, wanted) = (&old.name, new.value(parameter));
     Err(Error::invalid(format!(
         "cannot change the parameter {parameter} of add-on {name}, because {reason}. Copy it instead: `gantry addon \
          restore {name} NEW --set {parameter}={wanted}`"
@@ -167,9 +167,12 @@ fn check_change(old: &Addon, new: &Addon) -> Result<()> {
 pub async fn update(name: &str, update: &Update, context: &Context) -> Result<()> {
     let stored = inspect(name, context).await?;
     let old = with_values(&stored, &Variables::new())?;
-    let new = with_values(&old, &update.values)?;
+    let mut new = with_values(&old, &update.values)?;
+    if update.rebuild {
+        new.parameters.insert(REBUILT_AT.to_owned(), format!("{:.0}", jiff::Timestamp::now()));
+    }
     check_change(&old, &new)?;
-    if value(&old, "ha") != value(&new, "ha") {
+    if old.value(HA) != new.value(HA) {
         warn_about_nodes(&new, context).await?;
     }
     check_destination(&new, context).await?;
@@ -178,9 +181,9 @@ pub async fn update(name: &str, update: &Update, context: &Context) -> Result<()
         Deployment { rebuild: update.rebuild, confirmed: update.confirmed, ..Default::default() };
     let of_version = version_overlay(&stored, &new, update.confirmed)?;
     if of_version.is_some() {
-        first.parameters.insert(PREVIOUS_VERSION.to_owned(), value(&old, "version").to_owned());
+        first.parameters.insert(PREVIOUS_VERSION.to_owned(), old.value(VERSION).to_owned());
     }
-    let overlay = of_version.or((value(&old, "settings") != value(&new, "settings")).then_some("check"));
+    let overlay = of_version.or((old.value(SETTINGS) != new.value(SETTINGS)).then_some("check"));
     if let Some(overlay) = overlay {
         let extra = [(overlay, "true"), ("PREVIOUS_IMAGE", &old.image)];
         deployment.extra = extra.map(|(key, it)| (key.to_owned(), it.to_owned())).into();
@@ -213,7 +216,7 @@ async fn check_unchanged(addon: &Addon, context: &Context) -> Result<()> {
 /// that too, for users who cannot see the destination.
 async fn check_destination(addon: &Addon, context: &Context) -> Result<()> {
     let config = context.client.get::<serde_json::Value>("/gantry/resources/backup-config/default");
-    let is_missing = value(addon, "backup") == "true"
+    let is_missing = addon.has(BACKUP)
         && match config.await {
             Err(Error::Daemon { status: 503, .. }) => project::has_no_cluster(context).await?,
             found => found.is_err_and(|error| error.is_not_found()),
@@ -230,7 +233,7 @@ async fn check_destination(addon: &Addon, context: &Context) -> Result<()> {
 /// back by itself.
 async fn undo(old: &Addon, new: &Addon, has_overlay: bool, context: &Context) -> Result<()> {
     let (name, now) = (&old.name, inspect(&old.name, context).await?);
-    let has_new_version = value(old, "version") != value(new, "version");
+    let has_new_version = old.value(VERSION) != new.value(VERSION);
     let is_kept = if now.parameters == old.parameters && has_overlay {
         // Only the dry run was deployed.
         false
@@ -251,7 +254,7 @@ async fn undo(old: &Addon, new: &Addon, has_overlay: bool, context: &Context) ->
 
 /// Returns the name of the template's overlay that converts the data to another version, if it needs one.
 fn version_overlay(old: &Addon, new: &Addon, is_confirmed: bool) -> Result<Option<&'static str>> {
-    let (name, from, to) = (&old.name, value(old, "version"), value(new, "version"));
+    let (name, from, to) = (&old.name, old.value(VERSION), new.value(VERSION));
     let refuse = |reason: String| {
         Err(Error::invalid(format!("cannot change add-on {name} to version {to}: {reason}")))
     };
@@ -259,11 +262,9 @@ fn version_overlay(old: &Addon, new: &Addon, is_confirmed: bool) -> Result<Optio
         (from.parse::<u32>().ok() < to.parse().ok(), old.members.iter().all(|it| !it.ready));
     match old.members.iter().find(|it| !it.ready) {
         _ if from == to => Ok(None),
-        _ if value(old, "ha") != value(new, "ha") => refuse("change the parameter ha separately".to_owned()),
+        _ if old.value(HA) != new.value(HA) => refuse("change the parameter ha separately".to_owned()),
         // The data has that version already, or else the members refuse to start.
-        _ if is_down && if is_confirmed { is_upgrade } else { value(old, PREVIOUS_VERSION) == to } => {
-            Ok(None)
-        }
+        _ if is_down && if is_confirmed { is_upgrade } else { old.value(PREVIOUS_VERSION) == to } => Ok(None),
         Some(member) if is_upgrade => refuse(format!(
             "member {} is not ready: {}. If the data has version {to} already, add --force",
             member.name, member.message
@@ -311,7 +312,7 @@ async fn deploy(addon: &Addon, deployment: Deployment, context: &Context) -> Res
         .and_modify(|it| it.deploy.get_or_insert_default().labels.extend(labels));
     project.dir = format!("template {}", addon.template);
     let origin = Origin { text: project.dir.clone(), ..Origin::default() };
-    let images = ImageOptions { build: rebuild, keeps_deployed: !rebuild, ..ImageOptions::default() };
+    let images = ImageOptions { keeps_deployed: true, ..ImageOptions::default() };
     // After waiting, the parameters would be those from before the other deployment.
     let if_running = if confirmed { IfRunning::Cancel } else { IfRunning::Fail };
     up::run(

@@ -12,10 +12,23 @@ use std::collections::BTreeMap;
 pub const LABEL_TEMPLATE: &str = "org.gantry.addon";
 /// The label with the values of the parameters, as a JSON object.
 pub const LABEL_PARAMETERS: &str = "org.gantry.addon.parameters";
+/// The parameter that gives an add-on several members.
+pub const HA: &str = "ha";
+/// The parameter that turns backups on.
+pub const BACKUP: &str = "backup";
+/// The parameter with the size of each member's volume.
+pub const SIZE: &str = "size";
+/// The parameter with the database's own settings.
+pub const SETTINGS: &str = "settings";
+/// The parameter with the major version, on which the format of the data depends.
+pub const VERSION: &str = "version";
 /// The value among the parameters that names the previous version, until a change of the version is finished.
 pub const PREVIOUS_VERSION: &str = "previous_version";
 
-/// Returns the name of the secret with an add-on's `url`, `user` or `password`.
+/// What a service can bind of an add-on. Each is a secret, and a key of the template's top-level `x-gantry`.
+pub const PARTS: [&str; 3] = ["url", "user", "password"];
+
+/// Returns the name of the secret with one of an add-on's [`PARTS`].
 pub fn secret_name(addon: &str, part: &str) -> String {
     format!("{addon}_{part}")
 }
@@ -46,6 +59,18 @@ pub struct Addon {
     pub backup: Option<BackupCoverage>,
     /// The times to which the add-on can be restored, if it has an archive.
     pub recoverable: Option<RecoverablePeriod>,
+}
+
+impl Addon {
+    /// Returns the value of a parameter. It is empty if the template has no such parameter.
+    pub fn value(&self, parameter: &str) -> &str {
+        self.parameters.get(parameter).map_or("", String::as_str)
+    }
+
+    /// Returns whether a boolean parameter is on.
+    pub fn has(&self, parameter: &str) -> bool {
+        self.value(parameter) == "true"
+    }
 }
 
 /// A service that binds an add-on.

@@ -4,7 +4,7 @@ use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// An application's data as it was before a release was deployed. The nodes keep the copies, and delete them
 /// without telling the managers.
@@ -20,8 +20,8 @@ pub struct DataSnapshot {
     pub is_set_aside: bool,
     /// The data on each node.
     pub nodes: BTreeMap<NodeId, NodeData>,
-    /// The services of the bound add-ons that have an archive.
-    pub addons: BTreeSet<ServiceId>,
+    /// The services of the bound add-ons that have an archive, each with its major version then.
+    pub addons: BTreeMap<ServiceId, String>,
     /// The time to which a rollback restores them.
     pub point_in_time: Option<Time>,
 }

@@ -298,7 +298,7 @@ fn list(addons: &[View]) -> List {
         list.push([
             ("Name", addon.name.clone()),
             ("Template", addon.template.clone()),
-            ("Version", addon.parameters.get("version").cloned().unwrap_or_default()),
+            ("Version", addon.value(gantry_resources::addon::VERSION).to_owned()),
             ("Ready", format!("{ready}/{}", addon.members.len())),
             ("Backup", backup_status(addon)),
             ("Clients", clients(addon)),

@@ -5,9 +5,7 @@
 //! rotation that was interrupted can simply be run again.
 
 use super::template::LOGIN;
-use super::{
-    Deployment, await_plan, check_unchanged, deploy, inspect, project, start_plan, value, with_values,
-};
+use super::{Deployment, await_plan, check_unchanged, deploy, inspect, project, start_plan, with_values};
 use crate::client::{Call, Query, segment};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -37,7 +35,7 @@ pub async fn rotate(name: &str, context: &Context) -> Result<()> {
     } else if addon.clients.iter().any(|it| it.service.is_empty()) {
         return refuse("you may not update all services that bind it. Ask an administrator".to_owned());
     }
-    let (old, new) = if value(&addon, LOGIN) == "2" { ("2", "1") } else { ("1", "2") };
+    let (old, new) = if addon.value(LOGIN) == "2" { ("2", "1") } else { ("1", "2") };
     let steps = async {
         // After a rollback, the URL may have the other login. After an interrupted rotation, some clients
         // have.

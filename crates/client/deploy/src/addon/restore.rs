@@ -12,7 +12,7 @@ use gantry_endpoints::plans::{ControlPlan, RestoreBackup};
 use gantry_model::member::RecoverablePeriod;
 use gantry_model::operation_status::OperationState;
 use gantry_model::plan::PlanCommand;
-use gantry_resources::addon::{Addon, secret_name};
+use gantry_resources::addon::{Addon, BACKUP, secret_name};
 use gantry_resources::removal::VolumePolicy;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -32,7 +32,7 @@ fn request(source: &Addon, target: &Addon, time: Option<Timestamp>, dry_run: boo
 /// Returns the add-on `name`, if it has a backup for `time`. Only its archive knows all earlier periods.
 async fn find_source(name: &str, time: Option<Timestamp>, context: &Context) -> Result<Addon> {
     let source = inspect(name, context).await?;
-    if source.parameters.get("backup").is_none_or(|it| it != "true") {
+    if !source.has(BACKUP) {
         return Err(Error::invalid(format!(
             "add-on {name} has no backups. To turn them on, run `gantry addon update {name} --set backup=true`"
         )));
@@ -79,7 +79,7 @@ pub async fn copy(
     }
     // Only a service with backups can be restored. A copy that is to have none must not ask for one
     // meanwhile.
-    let wanted = copy.parameters.insert("backup".to_owned(), "true".to_owned());
+    let wanted = copy.parameters.insert(BACKUP.to_owned(), "true".to_owned());
     let extra = Variables::from_iter(wanted.clone().map(|it| ("WANTS_BACKUP".to_owned(), it)));
     deploy(&copy, Deployment { extra, ..Deployment::default() }, context).await?;
     let failure = match restore(&source, &copy, time, context).await {
@@ -96,7 +96,7 @@ pub async fn copy(
         Some(wanted) => {
             update(
                 name,
-                &Update { values: [("backup".to_owned(), wanted)].into(), ..Update::default() },
+                &Update { values: [(BACKUP.to_owned(), wanted)].into(), ..Update::default() },
                 context,
             )
             .await?

@@ -4,6 +4,7 @@
 //! | File | Merged |
 //! |---|---|
 //! | `compose.yaml` | Always. It declares the parameters, and its main service has the template's name |
+//! | `common.yaml` | Always, both the template's and the one of all templates |
 //! | `PARAMETER.yaml` | If that parameter is neither empty nor `false` |
 //! | `upgrade.yaml`, `downgrade.yaml` | For the one deployment that changes the parameter `version` |
 //! | `check.yaml` | For the one deployment that changes `settings`. It tries them before a member stops |
@@ -15,6 +16,7 @@ use crate::error::{Error, Result};
 use crate::template::{Kind, Parameter, Template};
 use gantry_compose::{Host, Project, ReadError, Request, Variables};
 use gantry_model::digest::Digest;
+use gantry_resources::addon::{BACKUP, SIZE};
 
 /// The names of the templates, each with the variable in which clients usually expect the URL.
 pub const TEMPLATES: [(&str, &str); 6] = [
@@ -27,6 +29,9 @@ pub const TEMPLATES: [(&str, &str); 6] = [
 ];
 /// The stored value that says which of the two logins the clients get: `1` or `2`.
 pub(super) const LOGIN: &str = "login";
+/// The stored value with the time of the last rebuild. It is a part of the images' tags, so that the previous
+/// parameters lead to the previous images.
+pub(super) const REBUILT_AT: &str = "rebuilt_at";
 /// The directory in which the loader finds the files.
 const ROOT: &str = "/templates/";
 
@@ -42,7 +47,7 @@ const FILES: &[(&str, &str)] = files!(
     "mariadb/compose.yaml" "mariadb/Dockerfile" "mariadb/member"
     "postgres/compose.yaml" "postgres/ha.yaml" "postgres/fast_failover.yaml" "postgres/upgrade.yaml"
     "postgres/downgrade.yaml" "postgres/Dockerfile" "postgres/member" "postgres/main.py" "postgres/server.py"
-    "postgres/patroni_member.py" "postgres/archive.py" "postgres/transfer.py"
+    "postgres/patroni_member.py" "postgres/archive.py" "postgres/transfer.py" "postgres/common.yaml"
     "mariadb/check.yaml" "postgres/check.yaml" "valkey/check.yaml"
     "rabbitmq/compose.yaml" "rabbitmq/ha.yaml" "rabbitmq/Dockerfile" "rabbitmq/member"
     "valkey/compose.yaml" "valkey/ha.yaml" "valkey/Dockerfile" "valkey/member"
@@ -72,8 +77,8 @@ pub fn describe(template: &str) -> Result<Template> {
         text.ok_or_else(|| Error::invalid(format!("this version of Gantry has no template {template}")))?;
     let mut parsed = Template::parse(text)?;
     let common = [
-        ("backup", Kind::Boolean, false.into(), "Take backups. Backups must be set up first"),
-        ("size", Kind::Size, "".into(), "Size of each member's volume, such as 20g"),
+        (BACKUP, Kind::Boolean, false.into(), "Take backups. Backups must be set up first"),
+        (SIZE, Kind::Size, "".into(), "Size of each member's volume, such as 20g"),
         ("memory", Kind::Size, "".into(), "Memory limit of each member, such as 2g"),
     ];
     parsed.parameters.extend(common.map(|(name, kind, default, description)| Parameter {
@@ -132,7 +137,8 @@ pub(super) fn project(template: &str, name: &str, values: &Variables) -> Result<
         build.dockerfile.clear();
         file(&format!("{dir}/Dockerfile")).unwrap_or_default().clone_into(&mut build.dockerfile_inline);
         // A service keeps its image for as long as the name stays the same.
-        let inputs = serde_json::json!([build.dockerfile_inline, build.args]).to_string();
+        let inputs =
+            serde_json::json!([build.dockerfile_inline, build.args, values.get(REBUILT_AT)]).to_string();
         let tag = &Digest::from_content(inputs.as_bytes()).hex()[..12];
         service.image = format!("{name}-{}:{tag}", dir.trim_start_matches(ROOT));
     }

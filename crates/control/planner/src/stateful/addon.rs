@@ -8,7 +8,7 @@ use gantry_model::id::ServiceId;
 use gantry_model::service::{LABEL_STACK, Service};
 use gantry_model::team::team_of;
 use gantry_resources::addon::{
-    Addon, AddonClient, LABEL_PARAMETERS, LABEL_TEMPLATE, PREVIOUS_VERSION, secret_name,
+    Addon, AddonClient, LABEL_PARAMETERS, LABEL_TEMPLATE, PREVIOUS_VERSION, VERSION, secret_name,
 };
 use gantry_resources::application::is_part_of;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,11 +45,17 @@ pub fn clients(state: &State) -> Clients<'_> {
     clients
 }
 
-/// Returns the services with an archive in the applications that `application` is a client of.
-pub(crate) fn archived(state: &State, application: &str) -> BTreeSet<ServiceId> {
+/// Returns the services with an archive in the applications that `application` is a client of, each with its
+/// major version.
+pub(crate) fn archived(state: &State, application: &str) -> BTreeMap<ServiceId, String> {
     let names = state.services_of_stack(application).flat_map(|service| bound(state, service));
     let services = names.flat_map(|name| state.services_of_stack(name));
-    services.filter(|service| backup::has_archive(state, service)).map(|it| it.id.clone()).collect()
+    let archived = services.filter(|service| backup::has_archive(state, service));
+    archived.map(|it| (it.id.clone(), parameters(it).remove(VERSION).unwrap_or_default())).collect()
+}
+
+fn parameters(service: &Service) -> BTreeMap<String, String> {
+    service.spec.labels.get(LABEL_PARAMETERS).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
 }
 
 /// Returns the API representation of the add-on whose main service this is. It names only the clients that
@@ -74,8 +80,7 @@ pub fn view(
     let problems = reports.iter().flat_map(|(slot, report)| {
         report.problems.values().map(|text| format!("{}: {text}", member::name(service, *slot)))
     });
-    let parameters: BTreeMap<String, String> =
-        labels.get(LABEL_PARAMETERS).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+    let parameters = parameters(service);
     let unfinished = parameters.get(PREVIOUS_VERSION).map(|version| {
         format!("the change from version {version} is not finished. If no command runs, run `gantry addon update {name}`")
     });

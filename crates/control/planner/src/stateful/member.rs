@@ -12,7 +12,7 @@ use gantry_model::member::{
     HealthReport, Member, MemberAddresses, MemberInfo, MemberView, PRIMARY, Reservation, StartReason,
 };
 use gantry_model::node::{Availability, Node};
-use gantry_model::service::Service;
+use gantry_model::service::{Service, ServiceMode, ServiceSpec};
 use gantry_model::task::{Task, TaskState};
 use gantry_resources::application::LABEL_SERVICE;
 use std::collections::{BTreeMap, BTreeSet};
@@ -175,6 +175,14 @@ pub fn shared_node<'s>(state: &State, service: &'s Service) -> Option<(&'s NodeI
         by_node.entry(&member.node_id).or_default().push(name(service, member.slot));
     }
     by_node.into_iter().find(|(_, names)| names.len() > 1 && state.nodes().len() >= service.members.len())
+}
+
+/// Lists the members that a service would lose with the spec `new`. Scaling to zero only stops them.
+pub(crate) fn removed_by(service: &Service, new: &ServiceSpec) -> Option<String> {
+    let ServiceMode::Replicated { replicas: kept @ 1.. } = new.mode else { return None };
+    let is_fewer = matches!(service.spec.mode, ServiceMode::Replicated { replicas } if replicas > kept);
+    let removed = service.members.iter().filter(|it| is_fewer && it.slot > kept);
+    Some(Vec::from_iter(removed.map(|it| name(service, it.slot))).join(", ")).filter(|it| !it.is_empty())
 }
 
 /// Returns the API representation of a service's members.

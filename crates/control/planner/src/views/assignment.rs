@@ -19,7 +19,7 @@ pub use mesh::MESH_VNI;
 pub use rbac::RbacRecords;
 pub use shared::{Audience, SharedState};
 
-use crate::backup::archive;
+use crate::backup::{archive, destination};
 use crate::cluster_volume;
 use crate::collections::relation::Relation;
 use crate::state::State;
@@ -166,7 +166,12 @@ impl Assigner {
         let may_change_repository = diff.is_cluster_changed
             || !state.resources().is_same(old.resources())
             || !state.services().is_same(old.services());
+        let has_new_destination = diff.is_cluster_changed
+            || destination(&old) != destination(state)
+            || old.is_recovering() != state.is_recovering();
         let inputs = networks
+            .chain(diff.services.iter().cloned().map(Input::Archive))
+            .chain(has_new_destination.then_some(Input::ArchiveDestination))
             .chain(diff.secrets.iter().map(|it| Input::Secret(it.latest().id.clone())))
             .chain(diff.configs.iter().map(|it| Input::Config(it.latest().id.clone())))
             .chain(may_change_repository.then_some(Input::BackupRepository));
@@ -267,7 +272,8 @@ impl Assigner {
                     // It is node-local, or a task on a node that is down has outlived it.
                     None => {}
                 },
-                Input::BackupRepository => {
+                Input::BackupRepository | Input::Archive(_) => {}
+                Input::ArchiveDestination => {
                     let live = assignment.tasks.iter().filter(|task| !task.status.state.is_terminal());
                     assignment.archives = live.filter_map(|task| archive(state, task)).collect();
                 }

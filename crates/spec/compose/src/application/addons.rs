@@ -7,11 +7,8 @@ use super::{Diagnostics, ServiceContext, has_network};
 use crate::model::{Project, Secret};
 use gantry_model::secret::{DataSpec, ENVIRONMENT_DIR};
 use gantry_model::service::{FileTarget, NetworkAttachmentConfig, SecretReference, ServiceSpec};
-use gantry_resources::addon::secret_name;
+use gantry_resources::addon::{PARTS, secret_name};
 use gantry_resources::application::api::GeneratedSecret;
-
-/// The keys of the top-level `x-gantry` that become secrets, which other applications can bind.
-const PARTS: [&str; 3] = ["url", "user", "password"];
 
 /// Returns whether the managers generate a secret's content (`x-gantry.generate`).
 pub fn is_generated(secret: &Secret) -> bool {

@@ -1,6 +1,6 @@
 //! The objects from which a node's assignment is built.
 
-use gantry_model::id::{ConfigId, NetworkId, SecretId};
+use gantry_model::id::{ConfigId, NetworkId, SecretId, ServiceId};
 use gantry_model::task::Task;
 
 /// Something that an assignment contains because of one of its tasks.
@@ -9,8 +9,12 @@ pub(super) enum Input {
     Network(NetworkId),
     Secret(SecretId),
     Config(ConfigId),
-    /// The location and the credentials of any backup repository or archive.
+    /// The location and the credentials of any backup repository, for a step of a plan.
     BackupRepository,
+    /// Whether a service has an archive.
+    Archive(ServiceId),
+    /// The location and the credentials of all archives.
+    ArchiveDestination,
 }
 
 impl Input {
@@ -26,11 +30,8 @@ impl Input {
         let networks = task.networks_attachments.iter().map(|it| Self::Network(it.network_id.clone()));
         let backup =
             task.operation.iter().filter(|it| it.kind.uses_repository()).map(|_| Self::BackupRepository);
-        secrets
-            .chain(configs)
-            .chain(networks)
-            .chain(backup)
-            .chain(task.has_archive().then_some(Self::BackupRepository))
-            .collect()
+        let archive =
+            task.has_archive().then(|| [Self::Archive(task.service_id.clone()), Self::ArchiveDestination]);
+        secrets.chain(configs).chain(networks).chain(backup).chain(archive.into_iter().flatten()).collect()
     }
 }

@@ -6,7 +6,7 @@ use crate::member;
 use crate::state::State;
 use crate::volume::change::{self, Switch};
 use gantry_model::job::is_job;
-use gantry_model::service::{Service, ServiceMode, ServiceSpec};
+use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::task::TaskState;
 use gantry_resources::application::api::DeployRequest;
 use gantry_resources::application::is_part_of;
@@ -89,15 +89,11 @@ impl<'a> Proposal<'a> {
         writers.find_map(|writer| self.specs().find_map(|service| conflict(writer, service)))
     }
 
-    /// Describes the members that the deployment would remove. Scaling to zero only stops them.
+    /// Describes the members that the deployment would remove.
     pub fn removed_members(self) -> impl Iterator<Item = String> {
         self.specs().filter_map(move |new| {
-            let old = self.existing(new)?;
-            let ServiceMode::Replicated { replicas: kept @ 1.. } = new.mode else { return None };
-            let is_new = matches!(old.spec.mode, ServiceMode::Replicated { replicas } if replicas > kept);
-            let removed = old.members.iter().filter(|it| is_new && it.slot > kept);
-            let names = Vec::from_iter(removed.map(|it| member::name(old, it.slot))).join(", ");
-            (!names.is_empty()).then(|| format!("service {} would lose these members: {names}", new.name))
+            let names = member::removed_by(self.existing(new)?, new)?;
+            Some(format!("service {} would lose these members: {names}", new.name))
         })
     }
 

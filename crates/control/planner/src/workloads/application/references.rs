@@ -9,6 +9,7 @@ use crate::error::ValidationError;
 use crate::find;
 use crate::state::State;
 use gantry_model::service::{NetworkAttachmentConfig, ServiceSpec};
+use gantry_resources::addon::{PARTS, secret_name};
 
 /// Resolves the network, secret and config names in `spec` and stores their IDs in `spec`. An unknown name is
 /// left unchanged, so that validation reports the name later.
@@ -36,7 +37,21 @@ pub fn pin(state: &State, spec: &mut ServiceSpec) {
 ///
 /// Fails with the first network that does not exist.
 pub fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), ValidationError> {
-    cluster_networks(spec).try_for_each(|target| find::exact_network(state, target).map(drop))
+    cluster_networks(spec).try_for_each(|target| {
+        match (find::exact_network(state, target), bound_addon(spec, target)) {
+            (Err(_), Some(addon)) => Err(ValidationError::Spec(format!(
+                "add-on {addon} not found. Create it with `gantry addon create`, or see `gantry addon ls`"
+            ))),
+            (found, _) => found.map(drop),
+        }
+    })
+}
+
+/// Returns the add-on that a binding has added the network `target` for.
+fn bound_addon<'s>(spec: &ServiceSpec, target: &'s str) -> Option<&'s str> {
+    let addon = target.strip_suffix("_default")?;
+    let mut secrets = spec.task_template.container_spec.iter().flat_map(|it| &it.secrets);
+    secrets.any(|it| PARTS.iter().any(|part| it.secret_name == secret_name(addon, part))).then_some(addon)
 }
 
 /// Checks that the network IDs resolved by [`pin`] still exist. Regular validation is not enough, because it

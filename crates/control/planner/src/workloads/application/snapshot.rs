@@ -7,7 +7,7 @@ use crate::change::Change;
 use crate::error::ValidationError;
 use crate::state::State;
 use crate::status::answers;
-use crate::{addon, volume};
+use crate::{addon, member, volume};
 use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, Node};
 use gantry_model::operation_status::OperationState;
@@ -158,14 +158,16 @@ pub fn select_addons(
     let (clients, bound, time) =
         (addon::clients(state), addon::archived(state, name), snapshot.point_in_time);
     let mut omitted = Vec::new();
-    snapshot.addons.retain(|id| {
+    snapshot.addons.retain(|id, version| {
         let Some(service) = state.service(id) else { return false };
         let addon = service.spec.labels.get(LABEL_STACK).map_or("", String::as_str);
         let all = clients.get(addon).into_iter().flatten();
         let others =
             BTreeSet::from_iter(all.filter(|it| !is_part_of(&it.spec.labels, name)).map(|it| describe(it)));
-        let reason = if !bound.contains(id) {
+        let reason = if !bound.contains_key(id) {
             "no longer bound, or without backups".to_owned()
+        } else if bound.get(id) != Some(version) {
+            format!("it had version {version} then, which only a new add-on can be restored with")
         } else if !others.is_empty() {
             format!("also used by {}", Vec::from_iter(others).join(" and "))
         } else if time.and_then(|time| crate::backup::at(state, service, time)).is_none() {
@@ -232,20 +234,26 @@ pub fn unfinished_rollback(state: &State, name: &str) -> Option<String> {
 /// # Errors
 ///
 /// Fails after an [`unfinished_rollback`], because a newer version would run on older data. Also fails if the
-/// previous spec is the one with which the application was stopped.
+/// previous spec is the one with which the application was stopped, or has fewer members.
 pub fn check_service_rollback(state: &State, service: &Service) -> Result<(), ValidationError> {
+    let refuse = |reason: String| {
+        Err(ValidationError::Precondition(format!(
+            "cannot roll back service {}: {reason}",
+            service.spec.name
+        )))
+    };
+    if let Some(names) = service.previous_spec.as_ref().and_then(|it| member::removed_by(service, it)) {
+        return refuse(format!(
+            "it would lose these members: {names}. To remove them, use `gantry service scale`"
+        ));
+    }
     let is_deployed = |name: &&String| state.resources().get::<Application>(name).is_some();
     let Some(name) = service.spec.labels.get(LABEL_STACK).filter(is_deployed) else { return Ok(()) };
     let would_stop =
         !service.spec.is_stopped() && service.previous_spec.as_ref().is_some_and(|it| it.is_stopped());
     let stopped =
         || would_stop.then(|| "it was stopped before its last update. Use `gantry rollback`".to_owned());
-    unfinished_rollback(state, name).or_else(stopped).map_or(Ok(()), |reason| {
-        Err(ValidationError::Precondition(format!(
-            "cannot roll back service {}: {reason}",
-            service.spec.name
-        )))
-    })
+    unfinished_rollback(state, name).or_else(stopped).map_or(Ok(()), refuse)
 }
 
 /// Checks that a user can remove a service.

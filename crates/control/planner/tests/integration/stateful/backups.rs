@@ -2,18 +2,23 @@
 
 use super::{STEP, cluster, database};
 use crate::volumes::bind;
-use crate::world::{World, node};
+use crate::world::{World, node, replicated};
 use gantry_model::backup::{BackupHealth, BackupRef, BackupView, Repository};
 use gantry_model::id::ServiceId;
 use gantry_model::member::StartReason;
 use gantry_model::plan::{Action, OperationKind, OperationOutput, PlanCommand, PlanRequest, PlanState};
 use gantry_model::service::{ServiceMode, ServiceSpec};
 use gantry_model::task::{TaskContainerStatus, TaskState, TaskStatus};
-use gantry_planner::{Change, backup, plans};
+use gantry_planner::application::{self, Deployer, Submission};
+use gantry_planner::{Assigner, Change, backup, plans};
+use gantry_resources::application::{Application, Component, LABEL_STACK, Write};
 use gantry_resources::backup_config::BackupConfig;
 use gantry_resources::backup_history::{BackupHistory, OriginState};
+use gantry_resources::release::Release;
+use gantry_resources::snapshot::DataSnapshot;
 use gantry_resources::volume::Volume;
 use jiff::SignedDuration;
+use std::sync::Arc;
 
 /// Returns a cluster with a database that has backups, and whose volumes have IDs.
 fn deployed(replicas: u64, labels: &[(&str, &str)]) -> (World, ServiceId) {
@@ -500,4 +505,78 @@ fn a_requested_backup_that_has_failed_is_repeated_after_a_delay() {
     world.now += SignedDuration::from_mins(6);
     world.step();
     assert_eq!(world.plan_of(&db, "backup").state, PlanState::Running);
+}
+
+#[test]
+fn another_service_does_not_affect_the_node_of_an_archive() {
+    let (mut world, db) = deployed(1, &ARCHIVE);
+    let mut assigner = Assigner::new(Arc::new(world.state.clone()));
+    assert_eq!(assigner.assignment(&node(world.node_of(&db, 1))).archives.len(), 1);
+    world.create(replicated("web", 0));
+    assert_eq!(assigner.advance(&Arc::new(world.state.clone())).nodes, [].into());
+
+    let mut spec = world.service(&db).spec.clone();
+    spec.labels.insert("gantry.backup".into(), "false".into());
+    world.update(&db, |it| *it = spec);
+    assert!(assigner.advance(&Arc::new(world.state.clone())).nodes.contains(&node(world.node_of(&db, 1))));
+}
+
+/// Rolls the application `shop` back with two add-ons, of which the one at the index `failing` cannot be
+/// restored. Returns the error, and whether the application runs again.
+fn roll_back_with_addons(failing: usize) -> (String, bool) {
+    let (mut world, first) = deployed(1, &ARCHIVE);
+    let mut other = world.service(&first).spec.clone();
+    other.name = "other".into();
+    other.task_template.container_spec.as_mut().expect("a container").mounts[0].source =
+        "other-{{.Task.Slot}}".into();
+    let mut addons = [first, world.deploy_members(other)];
+    addons.sort();
+    for addon in &addons {
+        let request = PlanRequest::Control("backup".into(), PlanCommand::Start);
+        world.write(plans::apply(&world.state, addon.as_str(), &request, world.now).expect("a backup"));
+        world.run_plan(addon, |_, kind| Some(u64::from(*kind != OperationKind::FindBackups)));
+    }
+    let labels = [(LABEL_STACK.to_owned(), "shop".to_owned())].into();
+    let spec = ServiceSpec { labels, ..replicated("web", 1) };
+    let web = world.create(spec.clone());
+    world.steps(5);
+
+    let own =
+        DataSnapshot { addons: addons.clone().map(|id| (id, String::new())).into(), ..Default::default() };
+    let submission = Submission {
+        name: "shop".into(),
+        spec: Application {
+            services: [("web".into(), Component { write: Write::Update(web.clone()), ..spec.into() })].into(),
+            restored_snapshot: Some(DataSnapshot { point_in_time: Some(world.now.into()), ..own.clone() }),
+            ..Application::default()
+        },
+        labels: [(LABEL_STACK.to_owned(), "shop".to_owned())].into(),
+        release: Some(Release { snapshot: Some(own), ..Release::default() }),
+        ids: [world.ids.resource(), world.ids.resource()],
+        ..Submission::default()
+    };
+    world.write(application::submit(&world.state, &submission, world.now).expect("a rollback"));
+    let mut deployer = Deployer::default();
+    for _ in 0..100 {
+        let plan = deployer.plan(&world.state, world.now, &mut world.ids);
+        world.write(plan.changes);
+        let is_restoring =
+            |id: &ServiceId| world.service(id).plan("restore").is_some_and(|it| it.is_unfinished());
+        match addons.iter().position(is_restoring) {
+            Some(index) => drop(world.run_plan(&addons[index], |_, kind| {
+                (index != failing || !matches!(kind, OperationKind::Download(..))).then_some(0)
+            })),
+            None => world.steps(1),
+        }
+    }
+    let ended = application::status(&world.state, "shop").deployments.pop().expect("a deployment");
+    (ended.error, !world.service(&web).spec.is_stopped())
+}
+
+#[test]
+fn an_application_does_not_run_on_add_ons_of_different_times() {
+    let (error, runs) = roll_back_with_addons(0);
+    assert!(runs && error.ends_with("has its previous data and version"), "{error}");
+    let (error, runs) = roll_back_with_addons(1);
+    assert!(!runs && error.contains("may have the older data"), "{error}");
 }

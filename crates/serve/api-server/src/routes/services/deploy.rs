@@ -612,6 +612,10 @@ impl<'a> Admission<'a> {
             self.new_tasks.push(stored.clone());
         }
         let Some(existing) = existing else { return Ok(ServiceChange::Create) };
+        let has_backups = |spec: &ServiceSpec| spec.enables(gantry_model::backup::LABEL);
+        if self.source.release().is_some() && has_backups(&existing.spec) && !has_backups(&stored) {
+            self.response.warnings.push(format!("service {} will no longer be backed up", stored.name));
+        }
         if !self.principal.may(&Resource::service(existing).operation(Verb::Read)) {
             return Ok(ServiceChange::Update(Vec::new()));
         }

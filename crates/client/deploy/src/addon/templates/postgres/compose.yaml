@@ -17,13 +17,6 @@ services:
       default: {aliases: ["${COMPOSE_PROJECT_NAME}"]}
     volumes: [data:/data]
     mem_limit: ${memory:-0}
-    configs:
-      - {source: member, target: /usr/local/bin/member, mode: 0555}
-      - {source: main, target: /usr/local/lib/member/main.py}
-      - {source: server, target: /usr/local/lib/member/server.py}
-      - {source: patroni_member, target: /usr/local/lib/member/patroni_member.py}
-      - {source: archive, target: /usr/local/lib/member/archive.py}
-      - {source: transfer, target: /usr/local/lib/member/transfer.py}
     secrets:
       - {source: login1, target: /run/gantry/env/PASSWORD1}
       - {source: login2, target: /run/gantry/env/PASSWORD2}
@@ -52,14 +45,6 @@ services:
         keep-last: 10
         keep-daily: ${backup_days}
         timeout: 24h
-
-configs:
-  member: {file: member}
-  main: {file: main.py}
-  server: {file: server.py}
-  patroni_member: {file: patroni_member.py}
-  archive: {file: archive.py}
-  transfer: {file: transfer.py}
 
 # Services that bind the add-on get these.
 x-gantry:

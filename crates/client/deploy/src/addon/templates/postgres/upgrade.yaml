@@ -7,13 +7,7 @@ services:
     restart: "no"
     environment: {SETTINGS: "${settings}"}
     volumes: [upgrade-check:/data]
-    configs:
-      - {source: member, target: /usr/local/bin/member, mode: 0555}
-      - {source: main, target: /usr/local/lib/member/main.py}
-      - {source: server, target: /usr/local/lib/member/server.py}
-      - {source: patroni_member, target: /usr/local/lib/member/patroni_member.py}
-      - {source: archive, target: /usr/local/lib/member/archive.py}
-      - {source: transfer, target: /usr/local/lib/member/transfer.py}
+    extends: {file: common.yaml, service: postgres}
     secrets:
       - {source: login1, target: /run/gantry/env/PASSWORD1}
       - {source: login2, target: /run/gantry/env/PASSWORD2}

@@ -280,7 +280,7 @@ impl Step<'_> {
     fn restore_addons(&mut self, own: &DataSnapshot, timers: &mut Timers) -> Progress {
         let time = self.application.spec.restored_snapshot.as_ref().and_then(|it| it.point_in_time);
         let (state, has_timed_out) = (self.state.clone(), self.has_timed_out(timers));
-        for service in own.addons.iter().filter_map(|id| state.service(id)) {
+        for service in own.addons.keys().filter_map(|id| state.service(id)) {
             let name = &service.spec.name;
             let failed = |reason: &str| Progress::Failed(format!("service {name}: {reason}"));
             let backup = time.and_then(|time| crate::backup::at(&state, service, time));
@@ -339,7 +339,7 @@ impl Step<'_> {
     fn restart_services(&mut self, own: &DataSnapshot) {
         self.status.state = OperationState::Failed;
         let is_rewound = |it: &Plan| it.state == PlanState::Complete || it.is_unfinished();
-        let addons = own.addons.iter().filter_map(|id| self.state.service(id));
+        let addons = own.addons.keys().filter_map(|id| self.state.service(id));
         let rewound = addons.filter(|it| self.restore_plan(it, own).is_some_and(is_rewound));
         let names = Vec::from_iter(rewound.map(|it| it.spec.name.as_str())).join(", ");
         if let Some(time) = own.point_in_time.filter(|_| !names.is_empty()) {

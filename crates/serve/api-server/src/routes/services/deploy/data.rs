@@ -31,7 +31,7 @@ impl<'a> Admission<'a> {
                 self.name
             )));
         }
-        for addon in snapshot.addons.iter().filter_map(|id| self.before.service(id)) {
+        for addon in snapshot.addons.keys().filter_map(|id| self.before.service(id)) {
             self.principal.require(&Resource::service(addon).operation(Verb::Update))?;
         }
         self.spec.restored_snapshot = Some(snapshot);
@@ -71,7 +71,7 @@ impl<'a> Admission<'a> {
             "other external services"
         };
         let omitted = Vec::from_iter(omitted.chain([other]));
-        let addons = restored.addons.iter().filter_map(|id| self.before.service(id));
+        let addons = restored.addons.keys().filter_map(|id| self.before.service(id));
         let addons = String::from_iter(addons.map(|it| format!(" and of service {}", it.spec.name)));
         Some(format!(
             "the data of {}{addons} returns to {time:.0}, which was {age} ago. Not rewound: {}. The data that was written \
