@@ -128,6 +128,9 @@ impl Networks {
                 .request(change(1, Change { up: Some(true), ..Change::default() }))
                 .map_err(kernel("lo"))?;
             loosen_source_check()?;
+            if has_services {
+                conntrack::keep_idle_connections(&sysctls);
+            }
             for (name, value) in sysctls.iter().filter(|(name, _)| !options::is_of_interface(name)) {
                 sysctl::write(name, value)?;
             }
@@ -430,6 +433,9 @@ impl Networks {
         self.plug(netns, &mut socket, planned, record)?;
         set_default_routes(&mut socket, record)?;
         configure(netns, planned.sysctls())?;
+        if self.overlay.network(planned.record.endpoint.network_id.as_str()).is_some() {
+            netns.run(|| conntrack::keep_idle_connections(&record.spec.sysctls))?;
+        }
         self.send_names(&record.spec.id)?;
         self.update_sandbox(&record.spec.id)
     }

@@ -1,11 +1,32 @@
-//! Deletes conntrack entries that would misdirect UDP traffic.
+//! Deletes conntrack entries that would misdirect UDP traffic, and keeps those of idle TCP connections.
 
 use crate::error::{Result, kernel};
 use crate::firewall::{PortRule, UDP};
 use crate::host::Host;
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::Socket;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+
+/// The longest timeout that every kernel accepts, in seconds: 24 days.
+const MAX_TIMEOUT: &str = "2073600";
+
+/// Makes the current namespace remember idle and half-closed TCP connections for as long as possible, unless
+/// the container's own `sysctls` say otherwise.
+///
+/// A virtual IP is translated in the client's namespace. Once the entry has expired, by default a minute
+/// after one side has closed, replies are no longer translated and the client waits forever. If the table
+/// fills up, the kernel evicts half-closed entries early.
+pub fn keep_idle_connections(sysctls: &BTreeMap<String, String>) {
+    for state in ["established", "fin_wait", "close_wait"] {
+        let name = format!("nf_conntrack_tcp_timeout_{state}");
+        if !sysctls.keys().any(|own| own.ends_with(&name))
+            && let Err(error) = gantry_linux::sysctl::write(&format!("net/netfilter/{name}"), MAX_TIMEOUT)
+        {
+            tracing::debug!(cause = crate::chain(&error), "failed to extend a conntrack timeout");
+        }
+    }
+}
 
 /// Deletes UDP conntrack entries for released addresses, so that their next owner does not receive the
 /// traffic. Runs in the background because the conntrack table can be very large.
