@@ -7,8 +7,10 @@ use acceptance::suite::{Case, full};
 use acceptance::{fixtures, wait};
 use std::process::Command;
 
-pub const CASES: &[Case<Nodes>] =
-    &[full("Chromium logs in to Django over HTTPS, with an HTTP and an HTTPS backend", django_login)];
+pub const CASES: &[Case<Nodes>] = &[full(
+    "Chromium logs in to Django over HTTPS, with compression and an HTTP and an HTTPS backend",
+    django_login,
+)];
 
 /// Starts the nodes in a network namespace that other tests do not change.
 pub fn up() -> Nodes {
@@ -27,8 +29,10 @@ fn django_login(nodes: &Nodes) {
         let labels = format!("--label gantry.http.host={name}.example --label gantry.http.port=8000");
         python::service(nodes, name, "django_admin.py").flags(&labels)
     };
-    let _plain = django("plain").create();
+    let _plain = django("plain").flags("--label gantry.http.compress=true").create();
+    nodes.cli(1).ok("ingress middleware set gzip compress.encodings=gzip");
     let _tls = django("tls")
+        .flags("--label gantry.http.middlewares=gzip")
         .flags("--secret backend.pem --label gantry.http.scheme=https")
         .flag("--label", &format!("gantry.http.backend-tls.ca={}", backend.cert.pem()))
         .create();
@@ -38,5 +42,5 @@ fn django_login(nodes: &Nodes) {
     let mut browser = Command::new("node");
     browser.env("NODE_PATH", fixtures::npm("playwright", &["playwright-core@1.66.1"]).join("node_modules"));
     browser.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/http_ingress/django_login.mjs"));
-    wait::stdout(browser.arg(nodes.address(2).to_string()).args(hosts));
+    wait::stdout(browser.arg(nodes.address(2).to_string()).args([hosts[0], "zstd", hosts[1], "gzip"]));
 }

@@ -3,12 +3,14 @@
     differential.py serve                               the backend, on port 80
     differential.py visit ADDRESS:PORT TRAEFIK CADDY    the client, which also runs the other two proxies
 
-The host http1.example is routed to the backend over HTTP/1.1, and http2.example over HTTP/2. A request carries the
-seed from which it was generated, and the backend generates its response from the same seed.
+The host http1.example is routed to the backend over HTTP/1.1, and http2.example over HTTP/2. The responses for
+compress.example are compressed. A request carries the seed
+from which it was generated, and the backend generates its response from the same seed.
 """
 
 import collections
 import contextlib
+import gzip
 import itertools
 import json
 import random
@@ -28,6 +30,7 @@ import h2.connection
 import h2.events
 import h2.exceptions
 import h2.settings
+import zstandard
 
 SEEDS = range(300)
 TIMEOUT = 20
@@ -152,6 +155,18 @@ def generate_response(seed, version, method):
         response.body, response.trailers, response.streamed = b"", [], False
         response.headers = [header for header in response.headers if header[0] != "trailer"]
     return response
+
+
+def generate_text(seed):
+    """Returns a response that may be worth compressing."""
+    rng = random.Random(f"text {seed}")
+    kinds = ["text/html; charset=utf-8", "application/json", "image/svg+xml", "text/css", "text/event-stream"]
+    headers = [("content-type", rng.choice(kinds)), ("etag", '"v1"')]
+    body = b"".join(b"line %d\n" % rng.randrange(99) for _ in range(rng.choice([5, 500, 50_000])))
+    status, streamed = rng.choice([200, 200, 200, 404, 500]), len(body) > 1024 and rng.random() < 0.5
+    headers += rng.choice([[], [], [], [("content-encoding", "br")]])
+    headers += [] if streamed else [("content-length", str(len(body)))]
+    return Message(status=status, headers=headers, body=body, streamed=streamed)
 
 
 class Http1:
@@ -299,6 +314,8 @@ def serve(listener):
                     received.update(aspects("request", request), method=request.method, path=path, query=mark + query)
                     received.update(version=version, length=request.body and request.get("content-length") or None)
                     peer.send(generate_response(seed, version, request.method))
+                elif seed := request.get("x-text-seed"):
+                    peer.send(generate_text(seed))
                 else:
                     report = json.dumps(received).encode()
                     received.clear()
@@ -349,9 +366,13 @@ def start_others(stack, traefik, caddy):
     home, ports = Path(stack.enter_context(tempfile.TemporaryDirectory())), [free_port(), free_port()]
     routers = {name: {"rule": f"Host(`{name}.example`)", "service": name} for name in urls}
     services = {name: {"loadBalancer": {"servers": [{"url": url}]}} for name, url in urls.items()}
-    (home / "routes.yml").write_text(json.dumps({"http": {"routers": routers, "services": services}}))
+    routers["compress"] = {"rule": "Host(`compress.example`)", "service": "http1", "middlewares": ["compress"]}
+    middlewares = {"compress": {"compress": {"encodings": ["zstd", "gzip"]}}}
+    routes = {"routers": routers, "services": services, "middlewares": middlewares}
+    (home / "routes.yml").write_text(json.dumps({"http": routes}))
     options = "{\n admin off\n default_bind 127.0.0.1\n servers {\n protocols h1 h2c\n }\n}\n"
     sites = [f"http://{name}.example:{ports[1]} {{\n reverse_proxy {url}\n}}\n" for name, url in urls.items()]
+    sites.append(f"http://compress.example:{ports[1]} {{\n encode zstd gzip\n reverse_proxy {urls['http1']}\n}}\n")
     (home / "Caddyfile").write_text(options + "".join(sites))
     flags = [f"--entrypoints.web.address=127.0.0.1:{ports[0]}", f"--providers.file.filename={home}/routes.yml"]
     for command in [[traefik, "--global.checknewversion=false", *flags], [caddy, "run"]]:
@@ -396,6 +417,28 @@ def compare(proxies):
     assert set(justified) == set(JUSTIFIED), f"no longer needed: {set(JUSTIFIED) - set(justified)}"
 
 
+def compare_compression(proxies):
+    """Where Traefik and Caddy choose the same encoding, so does Gantry. It only leaves event streams alone."""
+    decoders = {"gzip": gzip.decompress, "zstd": lambda data: zstandard.decompress(data, 1 << 20)}
+    accepted = ["gzip", "zstd", "gzip, deflate, zstd", "zstd;q=0.5, gzip", "gzip;q=0", "identity", "deflate"]
+    agreed = collections.Counter()
+    for seed, client in itertools.product(SEEDS, PROTOCOLS):
+        headers = [("host", "compress.example"), ("x-text-seed", str(seed))]
+        request = Message("GET", "/", headers=[*headers, ("accept-encoding", accepted[seed % len(accepted)])])
+        original, responses = generate_text(seed), [call(proxy, client, request) for proxy in proxies]
+        gantry, traefik, caddy = encodings = [response.get("content-encoding") for response in responses]
+        for response, encoding in zip(responses, encodings):
+            assert (response.status, decoders.get(encoding, bytes)(response.body)) == (original.status, original.body), seed
+        if original.get("content-type") == "text/event-stream":
+            assert gantry == original.get("content-encoding"), seed
+        elif traefik == caddy:
+            assert gantry == traefik, f"seed {seed}: {encodings}"
+            assert gantry not in decoders or responses[0].get("vary") == "Accept-Encoding", seed
+            agreed[gantry] += 1
+    print("Traefik and Caddy agreed on these encodings:", agreed)
+    assert all(agreed[encoding] > 20 for encoding in [None, "gzip", "zstd", "br"]), agreed
+
+
 def check_shared_connection(gantry):
     """Repeats targets that need encoding among other fields of the HPACK table, as a load balancer does."""
     rng = random.Random("shared connection")
@@ -418,6 +461,7 @@ def visit(gantry, traefik, caddy):
             wait_for(proxy)
         check_shared_connection(proxies[0])
         compare(proxies)
+        compare_compression(proxies)
 
 
 if sys.argv[1] == "serve":

@@ -1,4 +1,5 @@
-// Logs in to Django's admin site, submits a form and logs out: `node django_login.mjs ADDRESS HOST...`.
+// Logs in to Django's admin site, submits a form and logs out:
+// `node django_login.mjs ADDRESS HOST ENCODING HOST ENCODING`.
 
 import assert from "node:assert";
 import { createRequire } from "node:module";
@@ -6,14 +7,15 @@ import { createRequire } from "node:module";
 // Unlike `import`, this searches NODE_PATH.
 const { chromium } = createRequire(import.meta.url)("playwright-core");
 
-const [address, ...hosts] = process.argv.slice(2);
+const [address, ...sites] = process.argv.slice(2);
 const args = ["--disable-background-networking", "--no-proxy-server", `--host-resolver-rules=MAP *.example ${address}`];
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args });
 const page = await browser.newPage({ ignoreHTTPSErrors: true });
 const press = (name) => page.getByRole("button", { name, exact: true }).click();
 try {
-  for (const host of hosts) {
-    await page.goto(`https://${host}/admin/auth/group/add/`);
+  for (const [host, encoding] of [sites.slice(0, 2), sites.slice(2)]) {
+    const response = await page.goto(`https://${host}/admin/auth/group/add/`);
+    assert.equal(await response.headerValue("content-encoding"), encoding);
     assert.equal(await page.evaluate(() => performance.getEntriesByType("navigation")[0].nextHopProtocol), "h2");
     await page.getByLabel("Username").fill("ada");
     await page.getByLabel("Password").fill("test");

@@ -18,7 +18,13 @@ fn differential(nodes: &Nodes) {
     let _backend = python::service(nodes, "backend", "differential.py")
         .flags("--label gantry.http.host=http1.example")
         .flag("--label", "traefik.http.routers.http2.rule=Host(`http2.example`)")
+        .flags("--label traefik.http.routers.http2.service=http2")
         .flags("--label traefik.http.services.http2.loadbalancer.server.scheme=h2c")
+        .flag("--label", "traefik.http.routers.compress.rule=Host(`compress.example`)")
+        .flags("--label traefik.http.routers.compress.service=http1")
+        .flags("--label traefik.http.services.http1.loadbalancer.server.port=80")
+        .flags("--label traefik.http.routers.compress.middlewares=compress")
+        .flags("--label traefik.http.middlewares.compress.compress=true")
         .create();
     let gantry = format!("{}:80", nodes.address(2));
     println!("{}", wait::stdout(python::visit("differential.py").arg(&gantry).args([traefik, caddy])));

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// PyPI packages, pinned for reproducibility.
-const PACKAGES: [&str; 10] = [
+const PACKAGES: [&str; 11] = [
     "asgiref==3.14.0",
     "django==5.2.20",
     "grpcio==1.86.1",
@@ -19,6 +19,7 @@ const PACKAGES: [&str; 10] = [
     "sqlparse==0.6.1",
     "typing-extensions==4.16.0",
     "websockets==17.4",
+    "zstandard==0.26.0",
 ];
 /// Debian packages for the container image.
 const PROGRAMS: &str = "--include=python3,nginx-light,haproxy";

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::protocol::EntryPoint;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use std::net::{IpAddr, SocketAddr};
 
 const FOR: &str = "x-forwarded-for";
@@ -11,6 +11,9 @@ const FOR: &str = "x-forwarded-for";
 pub const HOST: &str = "x-forwarded-host";
 const PORT: &str = "x-forwarded-port";
 const PROTO: &str = "x-forwarded-proto";
+/// The headers that are validated here, and those that describe a request to a forward auth server. A load
+/// balancer passes the latter on from any client.
+const RESERVED: [&str; 6] = [FOR, HOST, PORT, PROTO, "x-forwarded-method", "x-forwarded-uri"];
 
 /// What a trusted proxy reports about a request.
 #[derive(Debug)]
@@ -18,6 +21,8 @@ pub struct Forwarded {
     /// The original client. Its entry point is HTTPS if the proxy terminated TLS.
     pub client: Client,
     headers: Vec<(&'static str, HeaderValue)>,
+    /// The other `X-Forwarded-*` headers, such as the user's name from a login proxy.
+    others: Vec<(HeaderName, HeaderValue)>,
 }
 
 /// A request extension with the host that selected the route, if a proxy has replaced `X-Forwarded-Host`.
@@ -66,7 +71,14 @@ impl Forwarded {
         let values =
             values.into_iter().filter_map(|(name, value)| Some((name, HeaderValue::from_str(value?).ok()?)));
         let client = Client { address: SocketAddr::new(address, 0), entry_point };
-        Some(Box::new(Self { client, headers: values.collect() }))
+        let is_other = |name: &str| {
+            name.starts_with("x-forwarded-")
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+                && !RESERVED.contains(&name)
+        };
+        let others = headers.iter().filter(|(name, _)| is_other(name.as_str()));
+        let others = others.map(|(name, value)| (name.clone(), value.clone())).collect();
+        Some(Box::new(Self { client, headers: values.collect(), others }))
     }
 
     /// Overwrites the forwarding headers that were derived from the proxy's connection.
@@ -77,6 +89,7 @@ impl Forwarded {
         for (name, value) in &self.headers {
             head.headers.insert(*name, value.clone());
         }
+        head.headers.extend(self.others.iter().cloned());
     }
 }
 

@@ -162,7 +162,8 @@ pub fn for_http2<B>(request: &mut Request<B>, scheme: Scheme) {
     }
 }
 
-fn has_token(headers: &HeaderMap, header: HeaderName, word: &str) -> bool {
+/// Returns whether a list header has the element `word`, in any case.
+pub fn has_token(headers: &HeaderMap, header: HeaderName, word: &str) -> bool {
     let all = headers.get_all(header).iter().filter_map(|value| value.to_str().ok());
     all.flat_map(|text| text.split(',')).any(|name| name.trim().eq_ignore_ascii_case(word))
 }

@@ -32,6 +32,7 @@ mod backend;
 mod backend_stream;
 mod backend_tls;
 mod client;
+mod compress;
 mod connection;
 pub mod connection_limit;
 mod cors;

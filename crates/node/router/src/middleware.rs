@@ -2,6 +2,7 @@
 
 use crate::auth::Users;
 use crate::backend::Service;
+use crate::compress::Compress;
 use crate::cors::Cors;
 use crate::forward_auth::ForwardAuth;
 use crate::header_alias::{self, is_alias};
@@ -51,6 +52,8 @@ pub enum Middleware {
     MaxInFlight(usize),
     /// Rejects request bodies larger than this many bytes.
     MaxBody(u64),
+    /// Compresses responses.
+    Compress(Compress),
     /// Responds with status 503 and this text instead of forwarding.
     Maintenance(String),
     /// A list of other middleware, by name.
@@ -218,7 +221,7 @@ impl Middleware {
             Self::Maintenance(text) => {
                 Err(LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, text).with(RETRY_AFTER, "60"))
             }
-            Self::MaxInFlight(_) | Self::Chain(_) | Self::Nothing(_) => Ok(()),
+            Self::MaxInFlight(_) | Self::Compress(_) | Self::Chain(_) | Self::Nothing(_) => Ok(()),
         }
     }
 

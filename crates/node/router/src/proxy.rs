@@ -158,6 +158,11 @@ impl ProxyRequest {
         let guards = others.flat_map(|other| &other.middlewares).filter(|step| step.is_guard());
         let may_pause = head.version == Version::HTTP_2;
         let expects_continue = !body.is_end_stream() && expect::is_requested(&head.headers);
+        // A route overrides the defaults.
+        let compress = self.middlewares(share).rev().find_map(|step| match &**step {
+            Middleware::Compress(compress) => Some((compress, compress.negotiate(&head))),
+            _ => None,
+        });
         // Do this before running middleware, so that clients cannot strip the headers it sets.
         let upgrade = headers::forward(&mut head, from);
         if let Some(forwarded) = &self.forwarded {
@@ -177,6 +182,9 @@ impl ProxyRequest {
         let mut response = self.ask(Request::from_parts(head, body), &host, share, seat, upgrade).await?;
         for step in self.middlewares(share).rev() {
             step.after(response.headers_mut(), origin.as_ref());
+        }
+        if let Some((compress, encoding)) = compress {
+            response.body_mut().encoder = compress.apply(encoding, response.status(), response.headers_mut());
         }
         Ok(response)
     }
@@ -532,7 +540,7 @@ fn checked(head: &mut Parts) -> Result<String, LocalResponse> {
 /// Returns whether a route may reject requests, so that a client could gain something by avoiding it.
 fn is_restricted(route: &RouteEntry) -> bool {
     let mut middlewares = route.shares.iter().flat_map(|share| &share.middlewares);
-    route.closed().is_some() || middlewares.next().is_some()
+    route.closed().is_some() || middlewares.any(|step| !matches!(**step, Middleware::Compress(_)))
 }
 
 fn redirect_to_https(head: &Parts, host: &str, is_permanent: bool) -> LocalResponse {

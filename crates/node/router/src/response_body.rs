@@ -1,6 +1,7 @@
 //! Response bodies sent to clients. When a body ends, its backend connection returns to the pool.
 
 use crate::backend::InFlightGuard;
+use crate::compress::Encoder;
 use crate::expect::Expectation;
 use crate::http2::{BoxError, IncomingBody};
 use crate::log::Line;
@@ -21,6 +22,8 @@ const UPLOAD_GRACE_PERIOD: Duration = Duration::from_secs(60);
 pub struct ResponseBody {
     kind: Kind,
     lease: Option<Lease>,
+    /// Compresses the body, if set.
+    pub encoder: Option<Box<Encoder>>,
     /// The access log entry, which is written when the body is dropped.
     pub line: Option<Box<Line>>,
 }
@@ -52,12 +55,25 @@ pub type Upload = AbortOnDropHandle<Result<(), BoxError>>;
 impl ResponseBody {
     /// Creates a body from locally generated text.
     pub fn text(text: Bytes) -> Self {
-        Self { kind: Kind::Text(Some(text).filter(|text| !text.is_empty())), lease: None, line: None }
+        Self {
+            kind: Kind::Text(Some(text).filter(|text| !text.is_empty())),
+            lease: None,
+            encoder: None,
+            line: None,
+        }
     }
 
     /// Creates a body that streams a container's response.
     pub fn passed(body: IncomingBody, lease: Lease) -> Self {
-        Self { kind: Kind::Passed { body, has_ended: false }, lease: Some(lease), line: None }
+        Self { kind: Kind::Passed { body, has_ended: false }, lease: Some(lease), encoder: None, line: None }
+    }
+
+    /// Returns whether the uncompressed body has been read to its end.
+    fn has_read_all(&self) -> bool {
+        match &self.kind {
+            Kind::Text(text) => text.is_none(),
+            Kind::Passed { body, has_ended } => *has_ended || body.is_end_stream(),
+        }
     }
 }
 
@@ -70,7 +86,8 @@ impl Body for ResponseBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
-        let frame = match &mut this.kind {
+        let mut frame = match &mut this.kind {
+            Kind::Passed { has_ended: true, .. } => Poll::Ready(None),
             Kind::Text(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
             Kind::Passed { body, has_ended } => {
                 let frame = Pin::new(body).poll_frame(cx);
@@ -79,6 +96,13 @@ impl Body for ResponseBody {
                 frame
             }
         };
+        let is_last = this.encoder.is_some() && this.has_read_all();
+        if let Some(encoder) = &mut this.encoder {
+            // After an error the compressed data stays unfinished, so that the client notices.
+            frame = frame.map(|frame| {
+                frame.transpose().and_then(|frame| Ok(encoder.encode(frame, is_last)?)).transpose()
+            });
+        }
         if let (Some(line), Poll::Ready(Some(Ok(frame)))) = (&mut this.line, &frame)
             && let Some(data) = frame.data_ref()
         {
@@ -88,14 +112,12 @@ impl Body for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        match &self.kind {
-            Kind::Text(text) => text.is_none(),
-            Kind::Passed { body, has_ended } => *has_ended || body.is_end_stream(),
-        }
+        self.encoder.as_ref().map_or_else(|| self.has_read_all(), |encoder| encoder.has_ended())
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.kind {
+            _ if self.encoder.is_some() => SizeHint::default(),
             Kind::Text(text) => SizeHint::with_exact(text.as_ref().map_or(0, |text| text.len() as u64)),
             Kind::Passed { body, .. } => body.size_hint(),
         }
@@ -105,7 +127,7 @@ impl Body for ResponseBody {
 impl Drop for ResponseBody {
     fn drop(&mut self) {
         // A connection can only be reused if its response was fully read.
-        let has_ended = self.is_end_stream();
+        let has_ended = self.has_read_all();
         if let Some(Lease { pool, connection, expectation, upload, .. }) = self.lease.take()
             && has_ended
             && !expectation.as_ref().is_some_and(Expectation::is_rejected)

@@ -96,6 +96,8 @@ pub const GROUPS: &[Group] = &[
             "Rate limit per client, in requests per second"),
         label("gantry.http.max-body", &["max-body"], "10m",
             "Maximum size of a request body"),
+        label("gantry.http.compress", &["compress"], "true",
+            "Compress responses with zstd or gzip, if the client accepts that. Default: `false`"),
         label("gantry.http.middlewares", &["middlewares"], "office,login",
             "Shared middlewares to apply, in order. See `gantry ingress middleware`"),
         label("gantry.http.wait-timeout", &["wait-timeout"], "5m",

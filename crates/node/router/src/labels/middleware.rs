@@ -3,6 +3,7 @@
 use super::error::LabelError;
 use super::tree::Tree;
 use crate::auth::Users;
+use crate::compress::{Compress, Encoding};
 use crate::cors::{Cors, PREFLIGHT};
 use crate::forward_auth::ForwardAuth;
 use crate::headers::header_value;
@@ -184,11 +185,36 @@ fn parse_middleware(
             ),
         },
         "headers" => Middleware::Headers(headers(tree)?),
+        "compress" if tree.value().is_some_and(|value| value.eq_ignore_ascii_case("false")) => {
+            Middleware::Compress(Compress::new(false))
+        }
+        "compress" => compress(tree)?,
         // Ignoring these does not weaken security.
-        "compress" | "retry" | "circuitbreaker" | "contenttype" | "errors" => {
+        "retry" | "circuitbreaker" | "contenttype" | "errors" => {
             Middleware::Nothing(format!("{kind} has no effect in Gantry"))
         }
         _ => return Err(LabelError::Unsupported(kind.to_owned())),
+    })
+}
+
+/// Parses a `compress` middleware. Unknown options and encodings are ignored: the route works without them.
+fn compress(tree: &Tree) -> Result<Middleware, LabelError> {
+    let media_types = |key: &str| {
+        let bare = |text: &str| text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+        tree.list(key).into_iter().map(bare).collect()
+    };
+    let (included, excluded) = (media_types("includedcontenttypes"), media_types("excludedcontenttypes"));
+    let mut compress = Compress { included, excluded, ..Compress::default() };
+    if let Some(size) = tree.text("minresponsebodybytes").filter(|size| *size != "0") {
+        compress.min_bytes = size.parse().map_err(|_| LabelError::value(size, "number of bytes"))?;
+    }
+    if tree.text("encodings").is_some() {
+        let find = |name: &str| Encoding::ALL.into_iter().find(|it| it.as_str() == name);
+        compress.encodings = tree.list("encodings").into_iter().filter_map(find).collect();
+    }
+    Ok(match compress.encodings.is_empty() {
+        true => Middleware::Nothing("compress has no effect without the encoding gzip or zstd".to_owned()),
+        false => Middleware::Compress(compress),
     })
 }
 

@@ -5,6 +5,7 @@ use super::named::Scope;
 use super::{EntryPoints, NamedMiddlewares, Route, Scheme, ServiceRoutes, Target};
 use crate::auth::Users;
 use crate::backend_tls;
+use crate::compress::Compress;
 use crate::middleware::{Middleware, Redirect};
 use crate::rate::RateLimit;
 use crate::rule::{self, Rule};
@@ -47,6 +48,7 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mu
             closed = Some(reason);
         }
     }
+    form.middlewares.extend(form.compress.take());
     if form.places.is_empty() {
         if form.is_used {
             options.warnings.push(format!("missing label {PREFIX}host"));
@@ -97,6 +99,8 @@ struct RouteOptions {
     middlewares: Vec<Arc<Middleware>>,
     /// Names of shared middlewares.
     shared: Vec<String>,
+    /// This comes after the shared middlewares, so that it overrides them.
+    compress: Option<Arc<Middleware>>,
     strips: bool,
     is_used: bool,
 }
@@ -110,6 +114,7 @@ impl Default for RouteOptions {
             entry_points: EntryPoints::Best,
             middlewares,
             shared: Vec::new(),
+            compress: None,
             strips: false,
             is_used: false,
         }
@@ -215,6 +220,10 @@ impl RouteOptions {
                     value.parse().map_err(|_| LabelError::value(value, "number of requests per second"))?;
                 let rate = RateLimit::new(service, average, average.max(1.0))?;
                 self.middlewares.insert(0, Arc::new(Middleware::Limit(rate)));
+            }
+            "compress" => {
+                let is_on = value.parse().map_err(|_| LabelError::value(value, "boolean"))?;
+                self.compress = Some(Arc::new(Middleware::Compress(Compress::new(is_on))));
             }
             "max-body" => {
                 let size = gantry_model::size::parse(value)

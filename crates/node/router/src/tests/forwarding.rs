@@ -218,3 +218,51 @@ fn without_passhostheader_the_host_is_the_address_of_the_task() {
     let host = format!("\nhost: {}\r", backend.local_addr().expect("an address"));
     assert!(head.contains(&host) && head.contains("x-forwarded-host: web.example"), "{head}");
 }
+
+#[test]
+fn each_piece_of_a_compressed_response_is_sent_at_once() {
+    let traefik = [
+        ("traefik.http.routers.r.rule", "Host(`web.example`)"),
+        ("traefik.http.routers.r.middlewares", "m"),
+        ("traefik.http.middlewares.m.compress.encodings", "br,gzip"),
+    ];
+    for (labels, encoding) in [(&[("gantry.http.compress", "true")][..], "zstd"), (&traefik, "gzip")] {
+        let Exchange { mut client, mut backend, _router, .. } =
+            exchange("GET", "Accept-Encoding: zstd, gzip\r\n", labels);
+        write(
+            &mut backend,
+            "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nTransfer-Encoding: chunked\r\n\r\n",
+        );
+        let head = read_until(&mut client, "\r\n\r\n");
+        assert!(head.contains(&format!("content-encoding: {encoding}\r")), "{head}");
+        let mut received = Vec::new();
+        let mut relay = |sent: &str| {
+            write(&mut backend, sent);
+            let size = usize::from_str_radix(read_until(&mut client, "\r\n").trim(), 16).expect("a size");
+            (&mut client).take(size as u64).read_to_end(&mut received).expect("a chunk");
+            read_until(&mut client, "\r\n");
+            let mut text = String::new();
+            let result = match encoding {
+                "gzip" => flate2::read::GzDecoder::new(&received[..]).read_to_string(&mut text),
+                _ => zstd::Decoder::new(&received[..]).and_then(|mut it| it.read_to_string(&mut text)),
+            };
+            (text, result.is_ok())
+        };
+        assert_eq!(relay("3\r\none\r\n"), ("one".to_owned(), false));
+        assert_eq!(relay("3\r\ntwo\r\n"), ("onetwo".to_owned(), false));
+        assert_eq!(relay("0\r\n\r\n"), ("onetwo".to_owned(), true));
+        assert_eq!(read_until(&mut client, "\r\n\r\n"), "0\r\n\r\n");
+    }
+}
+
+#[test]
+fn a_compressed_response_that_breaks_off_does_not_look_complete() {
+    let Exchange { mut client, mut backend, _router, .. } =
+        exchange("GET", "Accept-Encoding: gzip\r\n", &[("gantry.http.compress", "true")]);
+    write(&mut backend, "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 5000\r\n\r\npart");
+    assert!(read_until(&mut client, "\r\n\r\n").contains("content-encoding: gzip"));
+    drop(backend);
+    let mut rest = Vec::new();
+    client.read_to_end(&mut rest).expect("the connection closes");
+    assert!(!rest.ends_with(b"0\r\n\r\n"), "{rest:?}");
+}

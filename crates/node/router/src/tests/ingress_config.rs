@@ -104,11 +104,11 @@ fn invalid_shared_middlewares_and_the_chains_that_use_them_are_reported() {
         ("b", "chain.middlewares=a"),
         ("c", "chain.middlewares=c"),
         ("d", ""),
-        ("e", "compress=true"),
+        ("e", "retry.attempts=2"),
     ]);
     let (errors, warnings) = NamedMiddlewares::new(&config, std::iter::empty()).check_shared();
     assert_eq!(Vec::from_iter(errors.keys()), ["a", "b", "c", "d"]);
-    assert_eq!(warnings, ["middleware e: compress has no effect in Gantry"]);
+    assert_eq!(warnings, ["middleware e: retry has no effect in Gantry"]);
 }
 
 #[test]
@@ -187,6 +187,19 @@ fn the_client_is_the_last_untrusted_address() {
     for (client, status) in [("192.0.2.1", 200), ("192.0.2.2", 200), ("192.0.2.1", 429)] {
         it.expect("b", &from(client), status, &[]);
     }
+}
+
+#[test]
+fn only_a_trusted_proxy_may_name_the_user() {
+    let (it, mut config) = (Fixture::start(), IngressConfig::default());
+    it.deploy_native("a", "");
+    let request = "GET / HTTP/1.1\r\nHost: a\r\nX-Forwarded-Email: ada@example.org\r\n\
+                   X-Forwarded-Auth_User: alias\r\nX-Forwarded-Uri: /alias\r\nConnection: close\r\n\r\n";
+    assert!(!it.router.ask(request).contains("ada@"));
+    config.http.trusted_proxies = proxies();
+    it.configure(&config);
+    let answer = it.router.ask(request).to_lowercase();
+    assert!(answer.contains("x-forwarded-email: ada@example.org") && !answer.contains("alias"), "{answer}");
 }
 
 #[test]
