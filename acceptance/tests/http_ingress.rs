@@ -6,6 +6,7 @@ pub mod certificates;
 mod config;
 mod dns_challenges;
 mod draining;
+mod floating_ip;
 mod forwarding;
 mod functions;
 mod grpc;
@@ -73,6 +74,7 @@ pub fn register(suite: &mut Suite) {
             smuggling::CASES,
         ],
     );
+    suite.add("http_ingress", floating_ip::up, &[floating_ip::CASES]);
     suite.add("http_ingress", browser::up, &[browser::CASES]);
 }
 
