@@ -160,9 +160,11 @@ pub const GROUPS: &[Group] = &[
             "Run this job after the listed jobs. Write each entry as `JOB`, `JOB:failure` or `JOB:always`"),
         label("gantry.job.overlap", &["job.overlap"], "queue",
             "What to do if a run is due while an earlier run is still active: `allow`, `skip` (default), \
-             `queue` or `replace`"),
+             `queue`, `queue-one` or `replace`"),
         label("gantry.job.missed", &["job.missed"], "all",
-            "Which missed runs to start after an outage: `all`, `last` (default) or `drop`"),
+            "Which missed runs to start after an outage: `all`, `last` (default), `once` or `drop`"),
+        label("gantry.job.manual", &["job.manual"], "false",
+            "Whether users can start a run. Default: `true`"),
         label("gantry.job.deadline", &["job.deadline"], "1h",
             "If a run has not started within this time, the run counts as missed. Default: `24h`"),
         label("gantry.job.retries", &["job.retries"], "3",

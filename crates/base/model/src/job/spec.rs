@@ -26,7 +26,7 @@ const MAX_DURATION: Duration = DAY.saturating_mul(3650);
 /// leader election does not cause a run to be dropped.
 const DROP_MISSED_DEADLINE: Duration = Duration::from_secs(10);
 const SETTING_NAMES: &str = "schedule, zone, after, overlap, missed, deadline, retries, backoff, timeout, priority, shards, \
-                     parallel, failover, resident, keep, keep-for, webhook";
+                     parallel, failover, resident, keep, keep-for, webhook, manual";
 
 string_enum! {
     /// The policy that applies when a new run becomes due before the previous run has finished.
@@ -37,6 +37,8 @@ string_enum! {
     Skip = "skip",
     /// Queue the new run.
     Queue = "queue",
+    /// Queue the new run, however long it has to wait, unless another one is queued already.
+    QueueOne = "queue-one",
     /// Stop the earlier run, then start the new one.
     Replace = "replace",
 }
@@ -48,6 +50,8 @@ string_enum! {
     All = "all",
     /// Start only the latest missed run, if it is still within its deadline.
     Last = "last",
+    /// Start only the latest missed run, however late it is.
+    Once = "once",
     /// Drop runs that cannot start within a few seconds of their scheduled time.
     Drop = "drop",
 }
@@ -98,6 +102,8 @@ pub struct JobSpec {
     pub schedule: String,
     /// Time zone for schedule expressions that do not specify one.
     pub zone: String,
+    /// Whether users can start a run.
+    pub manual: bool,
     /// Jobs that this job depends on. This job runs after all of them have finished a run.
     pub after: Vec<Dependency>,
     /// The policy that applies when a new run becomes due before the previous run has finished.
@@ -237,6 +243,7 @@ impl JobSpec {
         let mut spec = Self {
             schedule: String::new(),
             zone: "UTC".to_owned(),
+            manual: true,
             after: Vec::new(),
             overlap: Overlap::Skip,
             missed: Missed::Last,
@@ -283,6 +290,7 @@ impl JobSpec {
         match name {
             "schedule" => value.clone_into(&mut self.schedule),
             "zone" => value.clone_into(&mut self.zone),
+            "manual" => self.manual = flag(value)?,
             "after" => self.after = dependencies(value)?,
             "overlap" => self.overlap = value.parse()?,
             "missed" => self.missed = value.parse()?,

@@ -142,6 +142,9 @@ impl<'s> Job<'s> {
             Some(run) if self.spec.overlap == Overlap::Skip => {
                 Some(format!("run {} has not finished", run.number))
             }
+            _ if self.spec.overlap == Overlap::QueueOne && busy.len() > 1 => {
+                Some(format!("run {} is already queued", busy[1].number))
+            }
             _ => (busy.len() >= MAX_OPEN_RUNS)
                 .then(|| format!("{MAX_OPEN_RUNS} runs are already queued or running")),
         }
@@ -162,6 +165,12 @@ impl<'s> Job<'s> {
         let mut ahead = busy.iter().find(|run| run.state != RunState::Waiting).map(|run| run.number);
         for run in busy.iter().filter(|run| run.state == RunState::Waiting) {
             match ahead.filter(|_| self.spec.overlap != Overlap::Allow) {
+                // The deadline counts from the end of the wait.
+                None if self.spec.overlap == Overlap::QueueOne => {
+                    ahead = Some(run.number);
+                    shards::start(draft, self, Run { ready_at: draft.now.timestamp(), ..Run::clone(run) });
+                }
+                Some(_) if self.spec.overlap == Overlap::QueueOne => {}
                 _ if self.is_overdue(draft, run) => self.miss(draft, Run::clone(run), "still queued"),
                 Some(_) => {}
                 None => {

@@ -92,6 +92,7 @@ fn runs_that_overlap_are_allowed_skipped_queued_or_replaced() {
         ("allow", "running running running", 3),
         ("skip", "running skipped skipped", 1),
         ("queue", "running waiting waiting", 1),
+        ("queue-one|missed=drop", "running waiting skipped", 1),
         ("replace", "stopped stopped running", 1),
     ] {
         let mut world = world(1);
@@ -108,6 +109,7 @@ fn missed_runs_are_made_up_for_as_asked() {
         ("missed=all|deadline=2h", "missed succeeded succeeded"),
         ("missed=last", "skipped succeeded"),
         ("missed=last|deadline=1m", "missed"),
+        ("missed=once|deadline=1m", "skipped succeeded"),
         ("missed=drop", "missed"),
     ] {
         let mut world = world(1);

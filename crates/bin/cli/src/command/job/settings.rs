@@ -22,10 +22,10 @@ pub struct JobSettings {
     #[arg(long, value_name = "JOB[:success|failure|always]")]
     after: Vec<String>,
     /// What to do if a run is due while another run is still active [default: skip]
-    #[arg(long, value_name = "allow|skip|queue|replace")]
+    #[arg(long, value_name = "allow|skip|queue|queue-one|replace")]
     overlap: Option<String>,
     /// Which missed runs to catch up on [default: last]
-    #[arg(long, value_name = "all|last|drop")]
+    #[arg(long, value_name = "all|last|once|drop")]
     missed: Option<String>,
     /// Maximum delay between a run's scheduled time and its start. Defaults to 24h, or to 10s if --missed is
     /// "drop"

@@ -96,7 +96,9 @@ pub fn job_times(
     }
     let is_said =
         http_ingress::all_labels(wanted).any(|(key, _)| key.strip_prefix(PREFIX) == Some("overlap"));
-    if job.timeout.is_zero() || is_said && matches!(job.overlap, Overlap::Skip | Overlap::Replace) {
+    if job.timeout.is_zero()
+        || is_said && matches!(job.overlap, Overlap::Skip | Overlap::QueueOne | Overlap::Replace)
+    {
         return Ok(());
     }
     match times.usual_gap(now).filter(|gap| job.timeout >= gap.saturating_mul(MAX_OVERLAPPING_RUNS)) {

@@ -8,7 +8,7 @@ use crate::find;
 use crate::ids::Ids;
 use crate::state::State;
 use gantry_model::id::NodeId;
-use gantry_model::job::{Cause, JobAction, JobRecord, Run, RunId, RunState, Shard};
+use gantry_model::job::{Cause, JobAction, JobRecord, PREFIX, Run, RunId, RunState, Shard};
 use gantry_model::service::Service;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -100,6 +100,13 @@ fn request(
     job: &Job<'_>,
     shape: impl FnOnce(Run) -> Run,
 ) -> Result<RunId, ValidationError> {
+    if !job.spec.manual {
+        return Err(ValidationError::Precondition(format!(
+            "cannot run job {}: manual runs are turned off. To allow them, remove `manual: false` from its \
+             Compose file, or the label {PREFIX}manual",
+            job.service.spec.name
+        )));
+    }
     if let Some(reason) = job.obstacle(&draft.state) {
         let name = &job.service.spec.name;
         let hint = match (job.spec.is_stopped(), job.service.spec.mode.is_by_node()) {

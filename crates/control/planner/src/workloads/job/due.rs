@@ -99,6 +99,7 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
     let too_late = now.checked_sub(job.spec.deadline).unwrap_or(Timestamp::MIN);
     let dropped = match job.spec.missed {
         Missed::All => too_late,
+        Missed::Once => last - SignedDuration::from_nanos(1),
         Missed::Last | Missed::Drop => too_late.max(last - SignedDuration::from_nanos(1)),
     };
     if let (Some(first), Some(end)) = (times.next(until), last_between(times, until, dropped)) {
@@ -110,7 +111,7 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
         };
         let reason = format!("the managers could not start the run in time{more}");
         let run = job.new_run(draft, Cause::Schedule, first);
-        if end == last || job.spec.missed != Missed::Last {
+        if end == last || !matches!(job.spec.missed, Missed::Last | Missed::Once) {
             job.end(draft, run, RunState::Missed, reason);
         } else {
             job.skip(draft, run, format!("{reason}; the next run will catch up"));
@@ -123,7 +124,10 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
     let obstacle = job.obstacle(&draft.state).zip(busy_since);
     let coming = std::iter::successors(times.next(until), |due| times.next(*due));
     for due in coming.take_while(|due| *due <= now).take(capacity) {
-        let run = job.new_run(draft, Cause::Schedule, due);
+        let mut run = job.new_run(draft, Cause::Schedule, due);
+        if job.spec.missed == Missed::Once {
+            run.ready_at = now;
+        }
         match &obstacle {
             Some((reason, since)) if *since <= due => job.skip(draft, run, reason.clone()),
             _ => job.admit(draft, run),
