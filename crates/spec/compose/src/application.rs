@@ -8,6 +8,7 @@ mod data;
 mod diff;
 mod extension;
 mod faults;
+mod forward_auth;
 mod host;
 mod mounts;
 mod network;
@@ -305,7 +306,11 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Unsu
     }
     one_port_each(&application.services, &mut notes);
     let remarks = notes.impossible.iter_mut().chain(&mut notes.ignored);
-    remarks.for_each(|remark| remark.location = project.locations.find(&remark.key));
+    for remark in remarks {
+        remark.location = project.locations.find(&remark.key);
+        let jobs = project.services.iter().filter(|(_, service)| service.triggers.is_some());
+        crate::jobs::correct_path(&mut remark.key, jobs.map(|(name, _)| name.as_str()));
+    }
     if !notes.impossible.is_empty() {
         return Err(UnsupportedKeys(notes.impossible));
     }
@@ -351,6 +356,7 @@ fn specification(
     spec.endpoint_spec = Some(network::endpoint(subject, notes));
     rollout::apply(subject, &mut spec, notes);
     mounts::give_members_volumes(subject, &mut spec, notes);
+    forward_auth::expose(subject, &mut spec);
     addons::bind(subject, &mut spec, notes);
     single_node::apply(subject, &mut spec, notes);
     spec

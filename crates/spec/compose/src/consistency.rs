@@ -19,6 +19,7 @@ pub fn check(project: &Project, tree: &Node) -> Result<(), Fault> {
         check.build()?;
         check.references()?;
         check.dependencies()?;
+        check.triggers()?;
         limits::check(&check)?;
         check.targets()?;
         let container = service.container_name.as_str();
@@ -160,6 +161,25 @@ impl Check<'_> {
             self.exists("service", name, &self.project.services, &["network_mode"])?;
         }
         Ok(())
+    }
+
+    fn triggers(&self) -> Result<(), Fault> {
+        let Some(triggers) = &self.service.triggers else {
+            let is_job =
+                |name: &&String| self.project.services.get(*name).is_some_and(|it| it.triggers.is_some());
+            let cause = Cause::Contradiction(Contradiction::DependsOnJob);
+            let job = self.service.depends_on.keys().find(is_job);
+            return job.map_or(Ok(()), |name| Err(self.fault(&["depends_on", name], cause)));
+        };
+        match (triggers.manual, triggers.schedule.len()) {
+            (None, 0) => Err(self.fault(&["triggers"], Cause::Missing("manual or schedule".to_owned()))),
+            (Some(true), 1..) => Err(self.exclusive(&["triggers", "manual"], "triggers.schedule")),
+            (_, 2..) => {
+                let cause = Cause::Contradiction(Contradiction::SeveralSchedules);
+                Err(self.fault(&["triggers", "schedule", "1"], cause))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that mount targets are unique and that watch rules have a target where required.

@@ -70,6 +70,7 @@ mod duration;
 mod error;
 mod files;
 mod interpolate;
+mod jobs;
 pub mod labels;
 mod load;
 mod locations;

@@ -11,10 +11,11 @@ use crate::request::Host;
 use crate::template::{self, Scope, Unset};
 use crate::tree::{Map, Node, Value};
 use crate::yaml::{self, Document};
-use crate::{dedup, defaults, interpolate, merge, schema};
+use crate::{dedup, defaults, interpolate, jobs, merge, schema};
 use extends::Bases;
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Amount deducted from the size budget, in YAML nodes, each time a file is reread.
@@ -31,6 +32,8 @@ pub struct Loader<'a> {
     /// Variables that were referenced but not set.
     pub unset: Unset,
     pub home: Option<String>,
+    /// The names of the jobs read so far.
+    pub jobs: RefCell<BTreeSet<Arc<str>>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,12 +92,16 @@ impl Loader<'_> {
     ) -> Result<Node, Fault> {
         // Merging a document traverses the whole accumulated tree.
         self.budget.spend(model.weight() / 4).map_err(|limit| document.root.fault(limit))?;
+        let names = jobs::merge_into_services(&mut document, &model)?;
+        self.jobs.borrow_mut().extend(names.iter().cloned());
         self.prepare(&mut document.root, group.variables)?;
         bases.extend(&mut document, path)?;
+        jobs::remove_inherited(&mut document.root, &names);
         for path in &document.forgets {
             model.remove(path);
         }
         self.include(&mut document.root, path, group)?;
+        jobs::check_names(&document.root, &model)?;
         let mut model = merge::files(model, document.root)?;
         dedup::unique(&mut model)?;
         schema::check(&model)?;

@@ -32,7 +32,7 @@ pub use port::{Port, PortMode, Ports, Protocol};
 pub use process::{Command, Healthcheck, Hook, InitContainer, Test};
 pub use project::Project;
 pub use resource::{Config, Ipam, Model, Network, Pool, Secret, Volume};
-pub use service::Service;
+pub use service::{Schedule, Service, Triggers};
 pub use service_parts::{
     Attachment, Cgroup, Condition, CredentialSpec, Dependency, EnvFile, FileMount, Logging, ModelBinding,
     Provider, Requirement,

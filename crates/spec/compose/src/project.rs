@@ -10,7 +10,7 @@ use crate::project_env::{self, ProjectEnv};
 use crate::request::{Host, Request};
 use crate::resolve::{self, Base};
 use crate::tree::Node;
-use crate::{consistency, files, normalize, path, select};
+use crate::{consistency, files, jobs, normalize, path, select};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
@@ -66,6 +66,7 @@ pub fn loader(host: &dyn Host, interpolation: Interpolation) -> Loader<'_> {
         interpolation,
         unset: Default::default(),
         home,
+        jobs: Default::default(),
     }
 }
 
@@ -78,7 +79,9 @@ pub fn locate(fault: Fault, loader: &Loader) -> Error {
         Some(Location { file, line: at.line, column: at.column })
     };
     let unset = loader.unset.borrow().iter().cloned().collect();
-    Error { location: fault.at.and_then(place), path: fault.path(), cause: *fault.cause, unset }
+    let mut path = fault.path();
+    jobs::correct_path(&mut path, loader.jobs.borrow().iter().map(AsRef::as_ref));
+    Error { location: fault.at.and_then(place), path, cause: *fault.cause, unset }
 }
 
 /// The merged tree, before it becomes a typed model.

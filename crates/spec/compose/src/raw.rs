@@ -24,6 +24,7 @@ pub fn raw(request: &Request, host: &dyn Host) -> Result<Raw, Error> {
     let loader = loader(host, Interpolation::Keep);
     let merged = merge(request, &loader).map_err(|fault| locate(fault, &loader))?;
     let mut tree = merged.tree;
+    crate::jobs::split_from_services(&mut tree);
     if !request.skip.normalization {
         tree.map_mut().map(|map| {
             map.insert("name".into(), Node { value: Value::text(merged.name), ..Node::default() })

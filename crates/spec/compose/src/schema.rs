@@ -20,7 +20,16 @@ pub fn keys() -> std::collections::BTreeSet<String> {
 /// Returns the keys and types of a Compose file as a JSON Schema. It is less strict than the loader, which
 /// also checks the syntax of values.
 pub fn json_schema() -> serde_json::Value {
-    resources::FILE.to_json()
+    let mut schema = resources::FILE.to_json();
+    let mut jobs = schema["properties"]["services"].clone();
+    let remove = |section: &mut serde_json::Value, keys: &[&str]| {
+        let known = section["additionalProperties"]["properties"].as_object_mut();
+        known.into_iter().for_each(|known| known.retain(|key, _| !keys.contains(&key.as_str())));
+    };
+    remove(&mut schema["properties"]["services"], &["triggers"]);
+    remove(&mut jobs, &crate::jobs::SERVICE_ONLY);
+    schema["properties"]["jobs"] = jobs;
+    schema
 }
 
 #[cfg(test)]

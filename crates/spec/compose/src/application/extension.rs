@@ -2,7 +2,7 @@
 
 use super::{Diagnostics, ServiceContext, service_name};
 use crate::labels::extension_keys;
-use crate::model::{DeployMode, MountKind, Project, Service};
+use crate::model::{DeployMode, MountKind, Project, Service, Triggers};
 use crate::tree::{Map, Node, Value};
 use gantry_model::container::Mount;
 use gantry_model::http_ingress::all_labels;
@@ -16,9 +16,10 @@ use std::collections::BTreeMap;
 
 pub(super) const KEY: &str = "x-gantry";
 
-/// Returns the labels that correspond to the service's `x-gantry` settings.
+/// Returns the labels that correspond to a job's `triggers` and to the `x-gantry` settings, which take
+/// precedence.
 pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap<String, String> {
-    let mut labels = BTreeMap::new();
+    let mut labels = subject.service.triggers.as_ref().map(trigger_labels).unwrap_or_default();
     let Some(node) = subject.service.extensions.0.get(KEY) else { return labels };
     let Value::Map(entries) = &node.value else {
         notes.refuse(subject.path(KEY), "expected a map, such as {host: shop.example.org}");
@@ -52,6 +53,18 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
         None => {}
     }
     labels
+}
+
+fn trigger_labels(triggers: &Triggers) -> BTreeMap<String, String> {
+    let schedule = triggers.schedule.first().cloned().unwrap_or_default();
+    let settings = [
+        ("schedule", schedule.cron.as_str()),
+        ("zone", if schedule.timezone.is_empty() { "UTC" } else { &schedule.timezone }),
+        ("overlap", if schedule.concurrency == "queue" { "queue-one" } else { "skip" }),
+        ("missed", if schedule.missed_fires == "skip" { "drop" } else { "once" }),
+        ("manual", if triggers.manual == Some(false) { "false" } else { "true" }),
+    ];
+    settings.into_iter().map(|(key, value)| (job_label(key), value.to_owned())).collect()
 }
 
 /// Returns the label that defines a plan: a command as it is, and anything else as JSON.
@@ -222,7 +235,9 @@ pub fn inherit_backups(
 /// Returns whether a service has replicas that a backup can stop and start.
 fn keeps_running(subject: &ServiceContext<'_>) -> bool {
     let mode = subject.service.deploy.as_ref().and_then(|deploy| deploy.mode);
-    matches!(mode, None | Some(DeployMode::Replicated)) && !subject.is_awaited()
+    matches!(mode, None | Some(DeployMode::Replicated))
+        && !subject.is_awaited()
+        && subject.service.triggers.is_none()
 }
 
 pub(super) fn text(node: &Node, separator: &str) -> Option<String> {

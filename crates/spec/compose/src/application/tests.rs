@@ -205,7 +205,8 @@ fn every_key_of_a_service_has_a_meaning() {
         }
     }
     let listed: BTreeSet<&str> = KEYS.iter().map(|(key, ..)| *key).collect();
-    let known: BTreeSet<&str> = SERVICE_KEYS.known.iter().map(|(key, _)| *key).collect();
+    let known = SERVICE_KEYS.known.iter().map(|(key, _)| *key);
+    let known: BTreeSet<&str> = known.filter(|key| *key != "triggers").collect();
     assert_eq!(listed, known, "each key of the schema has a line here");
 }
 
@@ -487,4 +488,79 @@ volumes: {cache: {}, db: {}}
     assert_eq!(Vec::from_iter(kept), ["db=9", "proxy=2", "web=2"]);
     let refused = convert(&text.replace("{keep-last: 2}", "{command: dump}")).unwrap_err().to_string();
     assert!(refused.contains("x-gantry.backup.command: set this in a service"), "{refused}");
+}
+
+fn project(text: &str) -> Result<crate::Project, String> {
+    let request = Request { dir: "/shop".to_owned(), ..Request::default() };
+    load(&request, &Memory(text.to_owned())).map(|it| it.project).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_forward_auth_server_needs_no_labels() {
+    let text = "services:
+  web: {image: x, labels: {traefik.http.middlewares.m.forwardAuth.address: 'http://sso:9091/verify'}}
+  auth: {image: x, container_name: sso}
+  db: {image: x}";
+    let services = application(&project(text).unwrap(), &facts()).unwrap().services;
+    assert_eq!(services["auth"].labels["traefik.http.services.shop_auth.loadbalancer.server.port"], "9091");
+    assert!(!gantry_model::http_ingress::uses_http_ingress(&services["db"]));
+}
+
+#[test]
+fn jobs_become_gantry_jobs_and_are_printed_as_jobs() {
+    use gantry_model::job::{JobSpec, Missed, Overlap};
+    let text = "services:
+  web: {image: x, restart: always}
+jobs:
+  migrate: {extends: web, triggers: {manual: true}, depends_on: [web]}
+  short: {image: x, triggers: {schedule: ['0 3 * * *']}, depends_on: [migrate]}
+  long:
+    image: x
+    x-gantry: {job: {retries: 2}}
+    triggers:
+      manual: false
+      schedule: [{cron: '*/5 * * * *', timezone: Europe/Paris, concurrency: queue, missed_fires: skip}]
+---
+jobs: {short: {command: [more], triggers: {schedule: !override ['0 4 * * *']}}}";
+    let loaded = project(text).unwrap();
+    let printed = loaded.to_yaml();
+    assert!(
+        printed.contains("\njobs:\n  long:") && printed.matches("restart: always").count() == 1,
+        "{printed}"
+    );
+    assert_eq!(project(&printed).unwrap().to_yaml(), printed);
+    let services = application(&loaded, &facts()).unwrap().services;
+    let job = |key: &str| {
+        let job = JobSpec::from_service(&services[key]).unwrap()?;
+        Some((job.schedule, job.zone, job.overlap, job.missed, job.manual, job.retries))
+    };
+    assert_eq!(job("web"), None);
+    assert_eq!(job("migrate"), Some(("".into(), "UTC".into(), Overlap::Skip, Missed::Once, true, 0)));
+    assert_eq!(job("short"), Some(("0 4 * * *".into(), "UTC".into(), Overlap::Skip, Missed::Once, true, 0)));
+    let long = ("*/5 * * * *".into(), "Europe/Paris".into(), Overlap::QueueOne, Missed::Drop, false, 2);
+    assert_eq!(job("long"), Some(long));
+    let without_jobs = project(&format!("{text}\n---\njobs: !reset {{}}")).unwrap();
+    assert_eq!(Vec::from_iter(without_jobs.services.keys()), ["web"]);
+}
+
+#[test]
+fn invalid_jobs_are_reported_under_their_own_section() {
+    let job = |keys: &str| format!("jobs: {{a: {{image: x, {keys}}}}}\n");
+    let manual = job("triggers: {manual: true}");
+    for (text, expected) in [
+        (job(""), "jobs.a.triggers: manual or schedule is required"),
+        (job("triggers: {manual: true, schedule: [x]}"), "jobs.a.triggers.manual: triggers.manual and"),
+        (job("triggers: {schedule: [x, y]}"), "jobs.a.triggers.schedule[1]: a job can have only one"),
+        (job("triggers: {schedule: [{cron: x, concurrency: allow}]}"), "is not one of forbid, queue"),
+        (job("restart: always"), "jobs.a.restart: this key applies only to services"),
+        (job("comand: x"), "jobs.a: unknown key"),
+        (format!("{manual}services: {{a: {{image: x}}}}"), "cannot have the same name"),
+        (format!("{manual}---\nservices: {{a: {{image: x}}}}"), "cannot have the same name"),
+        (format!("{manual}services: {{b: {{image: x, depends_on: [a]}}}}"), "cannot depend on a job"),
+        ("services: {a: {image: x, triggers: {manual: true}}}".to_owned(), "services.a: unknown key"),
+        ("jobs: [a]".to_owned(), "jobs: expected a map"),
+    ] {
+        let error = project(&text).unwrap_err();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
 }

@@ -96,6 +96,18 @@ pub enum Contradiction {
     /// The service's `platform` is missing from `build.platforms`.
     #[error("must include the service's platform {0}")]
     Platform(String),
+    /// A job and a service have the same name.
+    #[error("a job and a service cannot have the same name")]
+    JobAndService,
+    /// A job has a key that only services can have.
+    #[error("this key applies only to services, not to jobs")]
+    NotInJob,
+    /// A service depends on a job.
+    #[error("a service cannot depend on a job. To run something before the service starts, use pre_start")]
+    DependsOnJob,
+    /// A job has several schedules.
+    #[error("a job can have only one schedule")]
+    SeveralSchedules,
     /// Two mounts have the same target.
     #[error("{target} is already mounted by {other}")]
     Mounted {

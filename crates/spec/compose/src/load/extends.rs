@@ -8,7 +8,7 @@ use crate::project_env::local;
 use crate::resolve::{self, paths};
 use crate::tree::{Node, Value};
 use crate::yaml::Document;
-use crate::{merge, path};
+use crate::{jobs, merge, path};
 use gantry_model::suggest::nearest;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -138,6 +138,7 @@ impl<'a> Bases<'a> {
         let dir = path::relative(self.group.dir, &path::parent(&path));
         let mut found = Services { path: path.clone(), all: BTreeMap::new(), forgets: Vec::new() };
         for mut document in documents {
+            jobs::merge_into_services(&mut document, &Node::default())?;
             self.loader.prepare(&mut document.root, self.group.variables)?;
             self.loader.shorten(&mut document.root)?;
             paths(&mut document.root, &resolve::Base { dir: &dir, home: self.loader.home.as_deref() })?;

@@ -82,6 +82,16 @@ impl Extensions {
             None => map.remove(key),
         };
     }
+
+    /// Replaces each string in the map at `key` of the map `extension`.
+    pub fn edit_values(&mut self, extension: &str, key: &str, change: impl Fn(&str) -> String) {
+        let map = self.0.get_mut(extension).and_then(|it| it.get_mut(key));
+        for (_, node) in map.into_iter().flat_map(Node::children_mut) {
+            if let Some(text) = node.text() {
+                node.value = Value::text(change(text));
+            }
+        }
+    }
 }
 
 /// Defines a struct that corresponds to a YAML map. Fields must be declared in Docker's output order.

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Project {
     /// Project name, used as the prefix of resource names.
     pub name: String,
-    /// The services whose profiles are active.
+    /// The services and jobs whose profiles are active. Jobs have [`Service::triggers`].
     pub services: BTreeMap<String, Service>,
     /// Services excluded by profile or by service selection.
     pub disabled: BTreeMap<String, Service>,
@@ -74,7 +74,11 @@ impl Project {
     }
 
     fn show(&self, format: Format) -> Output {
-        let mut entries = vec![("services".to_owned(), self.services.show(format))];
+        let shown = |is_job: bool| {
+            let all = self.services.iter().filter(|(_, service)| service.triggers.is_some() == is_job);
+            Vec::from_iter(all.map(|(name, service)| (name.clone(), service.show(format))))
+        };
+        let mut entries = vec![("services".to_owned(), Output::Map(shown(false)))];
         // An override-only project has no name.
         if !self.name.is_empty() || format == Format::Json {
             entries.insert(0, ("name".to_owned(), Output::text(self.name.as_str())));
@@ -84,6 +88,8 @@ impl Project {
                 entries.push((key.to_owned(), output));
             }
         };
+        let jobs = shown(true);
+        add("jobs", jobs.is_empty(), Output::Map(jobs));
         add("networks", self.networks.is_empty(), self.networks.show(format));
         add("volumes", self.volumes.is_empty(), self.volumes.show(format));
         add("secrets", self.secrets.is_empty(), self.secrets.show(format));

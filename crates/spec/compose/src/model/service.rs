@@ -206,6 +206,32 @@ record! {
         post_start: Vec<Hook> = "post_start",
         /// Hooks to run before the container stops.
         pre_stop: Vec<Hook> = "pre_stop",
+        /// When a job runs. Set for the entries of the top-level `jobs` section, and only for those.
+        triggers: Option<Triggers> = "triggers",
+    }
+}
+
+record! {
+    /// The events that start a job.
+    Triggers {
+        /// Whether users can start the job. They can unless this is `false`.
+        manual: Option<bool> = "manual",
+        /// The job's schedule. The list has at most one entry.
+        schedule: Vec<Schedule> = "schedule",
+    }
+}
+
+record! {
+    /// The schedule of a job.
+    Schedule {
+        /// A crontab expression.
+        cron: String = "cron",
+        /// An IANA time zone name. If empty, UTC.
+        timezone: String = "timezone",
+        /// What happens if the previous run has not finished: `forbid`, which is the default, or `queue`.
+        concurrency: String = "concurrency",
+        /// How many runs are made up for after an outage: `one`, which is the default, or `skip` for none.
+        missed_fires: String = "missed_fires",
     }
 }
 

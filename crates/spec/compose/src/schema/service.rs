@@ -95,6 +95,8 @@ pub const SERVICE_KEYS: Keys = Keys::new(&[
     ("stop_signal", TEXT),
     ("storage_opt", Shape::Map(&ANYTHING)),
     ("tmpfs", TEXT_OR_SET),
+    // Only jobs have this key. See `crate::jobs`.
+    ("triggers", Shape::Keys(&Keys::new(&[("manual", SWITCH), ("schedule", Shape::List(&SCHEDULE))]))),
     ("tty", SWITCH),
     ("ulimits", ULIMITS),
     ("use_api_socket", STRICT_SWITCH),
@@ -114,6 +116,19 @@ fn is_container_name(text: &str) -> bool {
 }
 
 const ANYTHING: Shape = Shape::Scalar(Kinds(NULL | BOOL | INTEGER | NUMBER | STRING));
+
+const SCHEDULE: Shape = Shape::Either(&[
+    TEXT,
+    Shape::Keys(
+        &Keys::new(&[
+            ("cron", TEXT),
+            ("timezone", TEXT),
+            ("concurrency", Shape::Word(&["forbid", "queue"])),
+            ("missed_fires", Shape::Word(&["one", "skip"])),
+        ])
+        .require(&["cron"]),
+    ),
+]);
 
 const BLKIO: Keys = Keys::closed(&[
     ("device_read_bps", Shape::List(&RATE)),
