@@ -12,6 +12,7 @@ pub mod docker_comparison;
 pub mod dockerd;
 pub mod engine;
 pub mod functions;
+pub mod git_push;
 pub mod handover;
 pub mod hundred_nodes;
 pub mod images;

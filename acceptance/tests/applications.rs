@@ -6,6 +6,7 @@ mod compose_compat;
 mod coverage;
 mod deployments;
 mod faults;
+mod image_updates;
 mod init_containers;
 mod keys;
 mod languages;
@@ -129,7 +130,8 @@ const SHARED_CASES: [&[Case<Fixture>]; 11] = [
     sources::SHARED_CASES,
     updates::SHARED_CASES,
 ];
-const SINGLE_NODE_CASES: [&[Case<Fixture>]; 9] = [
+const SINGLE_NODE_CASES: [&[Case<Fixture>]; 10] = [
+    image_updates::CASES,
     ownership::CASES,
     coverage::CASES,
     init_containers::CASES,

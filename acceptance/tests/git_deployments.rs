@@ -2,6 +2,8 @@
 
 mod catalog;
 mod gitea;
+mod sources;
+mod state;
 
 use crate::dashboard::{Dashboard, browse};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -50,7 +52,7 @@ volumes: {data: {}}
 const PASSWORD: &str = "correct horse";
 
 /// A server process. It is killed with its children when dropped.
-struct Server(Child);
+pub struct Server(Child);
 
 impl Server {
     fn start(command: &mut Command, address: SocketAddr) -> Self {
@@ -81,6 +83,14 @@ fn free_address(nodes: &Nodes) -> SocketAddr {
     TcpListener::bind((nodes.outside_address(), 0)).and_then(|it| it.local_addr()).expect("find a port")
 }
 
+/// Serves the repositories in the directory `repositories`, and returns the URL of `shop`.
+pub fn serve(nodes: &Nodes) -> (Server, String) {
+    let (address, mut daemon) = (free_address(nodes), Command::new("git"));
+    daemon.args(["daemon", "--export-all", &format!("--base-path={}", nodes.path("repositories").display())]);
+    daemon.args([format!("--listen={}", address.ip()), format!("--port={}", address.port())]);
+    (Server::start(&mut daemon, address), format!("git://{address}/shop"))
+}
+
 impl Fixture {
     fn new(count: usize) -> Self {
         fixtures::isolate_network();
@@ -93,16 +103,9 @@ impl Fixture {
         }
         let nodes = setup.flags(&Vec::from_iter(flags.iter().map(String::as_str))).up();
         (1..=count).for_each(|number| nodes.import_quick_to_stop(number));
-        let (address, dir) = (free_address(&nodes), nodes.path("repositories"));
-        std::fs::create_dir_all(dir.join("shop")).expect("create a directory");
-        let mut daemon = Command::new("git");
-        daemon.args(["daemon", "--export-all", &format!("--base-path={}", dir.display())]);
-        daemon.args([format!("--listen={}", address.ip()), format!("--port={}", address.port())]);
-        let fixture = Self {
-            _server: Server::start(&mut daemon, address),
-            nodes,
-            url: format!("git://{address}/shop"),
-        };
+        std::fs::create_dir_all(nodes.path("repositories/shop")).expect("create a directory");
+        let (_server, url) = serve(&nodes);
+        let fixture = Self { _server, nodes, url };
         fixture.git("init --quiet --initial-branch=main");
         fixture.commit(&[("Dockerfile", DOCKERFILE), ("compose.yaml", COMPOSE_FILE), ("page", "one")]);
         fixture
@@ -168,6 +171,12 @@ impl Fixture {
 
     fn await_state(&self, commit: &str, state: &str) -> Value {
         self.await_on(1, commit, state)
+    }
+
+    /// Waits until `commit` has failed, and returns the output of its deployment.
+    fn await_failure(&self, commit: &str) -> String {
+        let application = self.await_state(commit, "failed")["Application"].take();
+        self.cli().ok(&format!("git logs {}", application.as_str().expect("a name")))
     }
 
     fn page(&self) -> String {
@@ -262,8 +271,9 @@ fn previews(it: &Fixture) {
     let set_ttl = |ttl: &str| cli.ok(&format!("git update --preview-ttl {ttl} shop"));
     let await_removal = || {
         wait::until("only the branch is deployed", WAIT_TIMEOUT, || {
-            let left = format!("{} {}", it.services(), cli.ok("volume ls -q"));
-            wait::that(left == "shop_web shop_data", left)
+            let tags = cli.ok("images --format {{.Repository}} shop*");
+            let left = format!("{} {} {tags}", it.services(), cli.ok("volume ls -q"));
+            wait::that(left == "shop_web shop_data shop-web", left)
         });
     };
     let push = |branch: &str, page: &str| {
@@ -370,7 +380,7 @@ secrets: {{key: {{external: true, name: '${{GANTRY_ENVIRONMENT}}_key'}}}}"
     cli.ok("git update -e SIZE=9 shop");
     it.git("switch --quiet --create f/cart");
     let commit = it.commit(&[("page", "cart")]);
-    let log = it.await_state(&commit, "failed")["Log"].to_string();
+    let log = it.await_failure(&commit);
     assert!(log.contains("a preview may not use the secret preview_key"), "{log}");
     cli.ok("git update --preview-allow preview_key shop");
     let name = it.await_state(&commit, "deployed")["Application"].take();
@@ -459,7 +469,9 @@ fn permissions(it: &Fixture) {
         ("privileged: true", "kind=privileged"),
         ("env_file: /etc/passwd", "/etc/passwd"),
         ("env_file: link", "link"),
-        ("volumes: ['./page:/page:ro']", "cannot be mounted"),
+        ("volumes: ['./page:/page']", "Add :ro"),
+        ("volumes: ['./link:/page:ro']", "the repository has no such file"),
+        ("volumes: ['../../tmp:/page:ro']", "the repository has no such file"),
         ("provider: {type: /checkout/page}", "providers"),
     ] {
         it.commit(&[("compose.yaml", &format!("services: {{web: {{image: 'sample:1', {keys}}}}}"))]);
@@ -534,6 +546,10 @@ fn failover(it: &Fixture) {
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
-    suite.add("git_deployments", || Fixture::new(1), &[CASES, catalog::CASES, gitea::CASES]);
+    suite.add(
+        "git_deployments",
+        || Fixture::new(1),
+        &[CASES, catalog::CASES, gitea::CASES, sources::CASES, state::CASES],
+    );
     suite.add("git_deployments", || Fixture::new(3), &[CLUSTER_CASES]);
 }

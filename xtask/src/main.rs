@@ -50,8 +50,8 @@ const USAGE: &str = "cargo xtask COMMAND
                    plugins, cri, rbac, status, volumes, volume-move, decisions, planner, cluster, hundred-nodes, starts (--count N containers,
                    default 10000), docker (or its parts docker-pulls, docker-logs, docker-idle), syslog, s3 (or s3-pulls, s3-pushes);
                    only if named: rollout (or its part rollout-time, --count N files in the image),
-                   thousand-services (with 5000 tasks), previous-build, previous-idle, previous-logs and
-                   previous-pull (compare with the binary at GANTRY_BEFORE)
+                   thousand-services (with 5000 tasks), previous-build, previous-idle, previous-logs,
+                   previous-pull and previous-push (compare with the binary at GANTRY_BEFORE)
   mutants          Check that the tests fail without each guard against data loss, or only those that are named
   fuzz [TARGET…]   Fuzz the parsers of untrusted input, --seconds N for each target (default 60)";
 

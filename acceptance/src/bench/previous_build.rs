@@ -126,7 +126,7 @@ fn write_large_layer(path: &Path, part: &[u8]) -> io::Result<(u64, u64)> {
     layer.into_inner()?.flush().map(|()| (files, bytes))
 }
 
-fn row(name: &str, before: f64, now: f64) -> Vec<String> {
+pub(super) fn row(name: &str, before: f64, now: f64) -> Vec<String> {
     vec![name.to_owned(), format!("{before:.1}"), format!("{now:.1}"), format!("{:.2}", now / before)]
 }
 

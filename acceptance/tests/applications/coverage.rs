@@ -18,6 +18,13 @@ const COVERED: &[(&str, &str, &str)] = &[
         "services",
         "extends extends.service extends.file env_file env_file.path env_file.format env_file.required profiles",
     ),
+    // The loader keeps jobs among the services.
+    (
+        "the jobs section has manual and scheduled triggers",
+        "services",
+        "triggers triggers.manual triggers.schedule triggers.schedule.cron triggers.schedule.timezone \
+         triggers.schedule.concurrency triggers.schedule.missed_fires",
+    ),
     // Process settings.
     (
         "programs, users, names and files arrive",

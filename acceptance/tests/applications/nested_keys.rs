@@ -17,6 +17,8 @@ pub const CASES: &[Case<Fixture>] = &[
     full("devices that are mapped have a place and permissions", devices),
     full("devices are reserved by what they can do", reserved),
     case("mounts have their options", mounts),
+    case("the jobs section has manual and scheduled triggers", jobs),
+    full("a half-closed connection to a virtual IP gets its reply after a minute", half_closed),
     full("images that are mounted come to each node", mounted_images),
     full("services with a container on each node stop and start", global),
     full("a container is shared that another service is yet to make", coming),
@@ -293,6 +295,57 @@ fn global(bench: &Fixture) {
         bench.done(&["stop"]);
         is(0, "stopped");
     }
+}
+
+fn jobs(bench: &Fixture) {
+    let text = "services:
+  db: {image: sample:1}
+jobs:
+  schema: {image: sample:1, command: echo schema, triggers: {manual: true}, depends_on: [db]}
+  seed:
+    image: sample:1
+    command: [sh, -c, 'echo seed; exit 3']
+    triggers: {manual: true}
+    depends_on: {schema: {condition: service_completed_successfully}}
+  tick:
+    image: sample:1
+    command: 'true'
+    triggers:
+      manual: false
+      schedule: [{cron: '* * * * * *', timezone: Europe/Paris, concurrency: queue, missed_fires: skip}]
+";
+    bench.write("compose.yaml", text);
+    let seed = bench.compose(&["run", "seed"]);
+    assert_eq!((seed.code, seed.out.as_str()), (3, "schema\nseed\n"), "{}", seed.err);
+    assert_eq!(bench.exec("db", &["echo", "up"]), "up");
+    assert_eq!(bench.done(&["run", "--rm", "--no-deps", "seed", "echo", "other"]), "other");
+    bench.up(text);
+    wait::until("the schedule has fired", WAIT_TIMEOUT, || {
+        let runs = bench.gantry().ok("job history app_tick");
+        wait::that(runs.contains("succeeded"), runs)
+    });
+    assert_eq!(bench.gantry().ok("job history app_seed").matches("failed").count(), 1);
+    for refused in
+        [bench.compose(&["run", "tick", "true"]), bench.gantry().try_run(["job", "run", "app_tick"])]
+    {
+        assert!(refused.code != 0 && refused.err.contains("manual: false"), "{refused:?}");
+    }
+    bench.done(&["down"]);
+    assert!(!bench.gantry().ok("job ls").contains("app_"));
+}
+
+fn half_closed(bench: &Fixture) {
+    // The kernel's default timeout for such a connection is 60 seconds.
+    bench.up("services:
+  server: {image: sample:1, command: [nc, -ll, -p, '7', -e, sh, -c, 'cat; sleep 70; echo reply']}
+  client: {image: sample:1}
+");
+    let script = "(echo request | timeout 100 nc server 7 > /tmp/out) > /dev/null 2>&1 &";
+    bench.exec("client", &["sh", "-c", script]);
+    wait::until("the reply arrives", Duration::from_secs(100), || {
+        let received = bench.exec("client", &["cat", "/tmp/out"]);
+        wait::that(received == "request\nreply", received)
+    });
 }
 
 fn coming(bench: &Fixture) {

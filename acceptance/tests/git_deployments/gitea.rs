@@ -12,6 +12,8 @@ use std::process::Command;
 pub const CASES: &[Case<Fixture>] = &[
     full("Gitea sends webhooks and gets commit statuses, and forks get no secrets", gitea)
         .requires(fixtures::micromamba),
+    full("a repository with LFS files and a submodule is deployed over HTTP and SSH", lfs_and_ssh)
+        .requires(fixtures::micromamba),
     full("a private catalog is added and updated in the browser", catalog).requires(fixtures::micromamba),
 ];
 
@@ -20,6 +22,7 @@ const WEBHOOK_SECRET: &str = "open-sesame";
 struct Gitea {
     _server: Server,
     address: SocketAddr,
+    ssh_address: SocketAddr,
     /// The token of `ada`, who owns the repository.
     owner: String,
     /// The token of `eve`, who may only read it.
@@ -30,12 +33,15 @@ impl Gitea {
     fn start(it: &Fixture) -> Self {
         let bin = fixtures::conda(&["gitea=1.25.5"]).join("bin");
         let (dir, address) = (it.nodes.path("gitea"), free_address(&it.nodes));
+        let ssh_address = free_address(&it.nodes);
         let config = format!(
             "I_AM_BEING_UNSAFE_RUNNING_AS_ROOT = true\n[database]\nDB_TYPE = sqlite3\n[security]\nINSTALL_LOCK = true\n\
-             [server]\nHTTP_ADDR = {}\nHTTP_PORT = {}\nROOT_URL = http://{address}/\nDISABLE_SSH = true\n\
+             [server]\nHTTP_ADDR = {}\nHTTP_PORT = {}\nROOT_URL = http://{address}/\nLFS_START_SERVER = true\n\
+             START_SSH_SERVER = true\nBUILTIN_SSH_SERVER_USER = git\nSSH_LISTEN_PORT = {}\n\
              [api]\nMAX_RESPONSE_ITEMS = 2\n[webhook]\nALLOWED_HOST_LIST = *\nSKIP_TLS_VERIFY = true\n[log]\nLEVEL = warn\n",
             address.ip(),
-            address.port()
+            address.port(),
+            ssh_address.port()
         );
         std::fs::create_dir_all(&dir)
             .and_then(|()| std::fs::write(dir.join("app.ini"), config))
@@ -59,7 +65,7 @@ impl Gitea {
             let token = format!("admin user generate-access-token --username {user} --scopes all --raw");
             wait::stdout(&mut gitea(&token)).lines().last().expect("a token").to_owned()
         });
-        Self { _server: Server::start(&mut gitea("web"), address), address, owner, reader }
+        Self { _server: Server::start(&mut gitea("web"), address), address, ssh_address, owner, reader }
     }
 
     fn call(&self, token: &str, method: &str, path: &str, body: &Value) -> Value {
@@ -73,15 +79,16 @@ impl Gitea {
         serde_json::from_str(&wait::stdout(&mut curl)).unwrap_or_default()
     }
 
-    /// Waits until a commit has these statuses, oldest first.
-    fn await_statuses(&self, commit: &str, expected: &[&str]) {
+    /// Waits until a commit has these statuses, oldest first. Returns the link of the last one.
+    fn await_statuses(&self, commit: &str, expected: &[&str]) -> String {
         wait::until("the statuses are reported", WAIT_TIMEOUT, || {
             let listed =
                 self.call(&self.owner, "GET", &format!("repos/ada/shop/statuses/{commit}"), &json!({}));
             let mut all = listed.as_array().cloned().unwrap_or_default();
             all.sort_by_key(|it| it["id"].as_u64());
-            wait::that(all.iter().map(|it| &it["status"]).eq(expected.iter()), listed.to_string())
-        });
+            wait::that(all.iter().map(|it| &it["status"]).eq(expected.iter()), listed.to_string())?;
+            Ok(all.last().and_then(|it| it["target_url"].as_str()).unwrap_or_default().to_owned())
+        })
     }
 }
 
@@ -130,7 +137,8 @@ fn gitea(it: &Fixture) {
     for (page, result) in [("two", "success"), ("broken", "failure")] {
         let commit = it.commit(&[("page", page)]);
         push("ada", &gitea.owner, "main");
-        gitea.await_statuses(&commit, &["pending", result]);
+        let link = gitea.await_statuses(&commit, &["pending", result]);
+        assert!(link.starts_with("https://node1:9321/#/git/shop/"), "{link}");
         assert_eq!(it.page(), "two");
     }
 
@@ -140,24 +148,20 @@ fn gitea(it: &Fixture) {
     let request = json!({"base": "main", "head": "eve:idea", "title": "An idea"});
     gitea.call(&gitea.reader, "POST", "repos/ada/shop/pulls", &request);
     let preview = it.await_state(&greedy, "failed");
-    assert!(
-        preview["Log"]
-            .as_str()
-            .is_some_and(|log| log.contains("a pull request from a fork may not use the secret")),
-        "{preview}"
-    );
+    let log = it.await_failure(&greedy);
+    assert!(log.contains("a pull request from a fork may not use the secret"), "{log}");
     assert_eq!(it.services(), "shop_web");
     let download = format!("{}ADD http://{}/api/healthz /got\n", super::DOCKERFILE, gitea.address);
     let curious = it.commit(&[("compose.yaml", super::COMPOSE_FILE), ("Dockerfile", &download)]);
     push("eve", &gitea.reader, "idea");
-    let log = it.await_state(&curious, "failed")["Log"].to_string();
+    let log = it.await_failure(&curious);
     assert!(log.contains("a pull request from a fork cannot fetch from"), "{log}");
     let with_variable =
         super::COMPOSE_FILE.replace("build: .", "build: .\n    environment: ['COLOR=${COLOR:-none}']");
     let modest = it.commit(&[("Dockerfile", super::DOCKERFILE), ("compose.yaml", &with_variable)]);
     push("eve", &gitea.reader, "idea");
-    gitea.await_statuses(&modest, &["pending", "success"]);
     let name = preview["Application"].as_str().expect("a name");
+    assert_eq!(gitea.await_statuses(&modest, &["pending", "success"]), format!("http://{name}.preview.test"));
     it.await_page(&format!("{name}.preview.test"), "fork");
     assert_eq!(super::environment(&cli, &format!("{name}_web")), "[COLOR=none]");
     // Newer pull requests move the fork's to the second page.
@@ -182,4 +186,72 @@ fn gitea(it: &Fixture) {
 
     let visible = cli.ok("resource inspect git-repository shop") + &it.nodes.daemon_log(1);
     assert!(!visible.contains(&gitea.owner) && !visible.contains(WEBHOOK_SECRET));
+}
+
+fn lfs_and_ssh(it: &Fixture) {
+    let (gitea, cli) = (Gitea::start(it), it.cli());
+    let owner = |method, path: &str, body| gitea.call(&gitea.owner, method, path, &body);
+    let url = |name: &str| format!("http://ada:{}@{}/ada/{name}.git", gitea.owner, gitea.address);
+    let lfs = fixtures::conda(&["git-lfs=3.7.1"]).join("bin/git-lfs");
+    let push_objects = || {
+        let mut push = Command::new(&lfs);
+        push.current_dir(it.nodes.path("repositories/shop")).env("no_proxy", "*");
+        wait::stdout(push.args(["push", "--all", "origin"]));
+    };
+    for name in ["shop", "theme"] {
+        owner("POST", "user/repos", json!({"name": name, "private": true}));
+    }
+    let theme = it.commit(&[("style", "dark")]);
+    it.git(&format!("push --quiet {} main", url("theme")));
+    it.git(&format!("remote add origin {}", url("shop")));
+    it.git(&format!("config filter.lfs.clean {}\tclean", lfs.display()));
+    let modules =
+        format!("[submodule \"theme\"]\npath = theme\nurl = ssh://git@{}/ada/theme.git\n", gitea.ssh_address);
+    let dockerfile =
+        super::DOCKERFILE.replace("EXPOSE", "COPY theme/style /\nRUN cat /style >> /www/index.html\nEXPOSE");
+    it.pin_submodule("theme", &theme);
+    let files = [
+        (".gitattributes", "page filter=lfs"),
+        (".gitmodules", &modules),
+        ("Dockerfile", &dockerfile),
+        ("page", "large "),
+    ];
+    it.commit(&files);
+    assert!(it.git("show HEAD:page").starts_with("version https://git-lfs"));
+    push_objects();
+    it.git("push --quiet --no-verify origin main");
+    it.secret("token", &gitea.owner);
+    cli.ok(&format!("git add --poll 0 --token-secret token shop http://{}/ada/shop.git", gitea.address));
+    assert_eq!(it.page(), "large dark");
+
+    it.commit(&[("page", "larger ")]);
+    it.git("push --quiet --no-verify origin main");
+    let error = cli.fails("git redeploy shop").err;
+    assert!(
+        error.contains("failed to download the LFS object of page") && it.page() == "large dark",
+        "{error}"
+    );
+    push_objects();
+
+    let error = cli
+        .fails(&format!("git update --token-secret= --url ssh://git@{}/ada/shop.git shop", gitea.ssh_address))
+        .err;
+    let key = cli.ok("resource inspect -f {{.Spec.DeployKey}} git-repository shop");
+    assert!(key.starts_with("ssh-ed25519 ") && error.contains(&key), "{error}");
+    for name in ["shop", "theme"] {
+        owner(
+            "POST",
+            &format!("repos/ada/{name}/keys"),
+            json!({"title": "gantry", "key": key, "read_only": true}),
+        );
+    }
+    cli.ok("git redeploy shop");
+    assert_eq!(it.page(), "larger dark");
+    let pinned = cli.ok("resource inspect -f {{.Status.KnownHosts}} git-repository shop");
+    let error = wait::output(&mut cli.command(["git", "update", "--host-key", &key, "shop"]))
+        .expect("run gantry")
+        .stderr;
+    assert!(String::from_utf8_lossy(&error).contains("does not have the pinned host key"));
+    cli.ok_args(&["git", "update", "--host-key", &pinned, "shop"]);
+    assert!(!cli.ok("resource inspect git-repository shop").contains("PRIVATE KEY"));
 }

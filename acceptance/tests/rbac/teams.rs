@@ -17,6 +17,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a team uses what is shared with it, and only while it is", sharing),
     full("access to the host needs the team's allowance and the user's permission", host),
     full("a template gets nothing outside its application, even from an administrator", template),
+    full("only someone who may change an image has it updated automatically", image_updates),
     full("someone who works alone never meets teams", alone),
     full("a team is removed only when it owns nothing", removal),
     full("a container does not join one that has got access to the host since", companions),
@@ -39,6 +40,27 @@ pub fn member(site: &Fixture, team: &str) -> Docker {
 pub fn up(site: &Fixture, text: &str) -> String {
     std::fs::write(site.path("compose.yaml"), text.replace("IMAGE", IMAGE)).expect("a file");
     format!("up -f {}", site.path("compose.yaml").display())
+}
+
+fn image_updates(site: &Fixture) {
+    let (member, root, tag) = (member(site, "default"), site.cli(1), format!("{}/moving:1", site.registry()));
+    root.ok(&format!("tag {IMAGE} {tag}"));
+    root.ok(&format!("push {tag}"));
+    let file = |keys: &str, settings: &str| {
+        up(
+            site,
+            &format!(
+                "{{name: shop, x-gantry: {{image-updates: {settings}}}, services: {{web: {{image: '{tag}', {keys}}}}}}}"
+            ),
+        )
+    };
+    root.ok(&file("privileged: true", "false"));
+    member.ok(&file("privileged: true", "true"));
+    has(
+        &member.fails(&file("privileged: true", "{window: '03:00'}")).err,
+        &["permission to change the images"],
+    );
+    member.ok(&file("", "{window: '03:00'}"));
 }
 
 fn operations(site: &Fixture) {

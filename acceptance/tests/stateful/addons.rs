@@ -2,6 +2,7 @@
 
 mod mariadb;
 mod postgres;
+mod previews;
 mod role_changes;
 
 use super::Members;
@@ -42,6 +43,7 @@ pub const SINGLE_CASES: &[Case<Fixture>] = &[
     full("PostgreSQL is changed by name, upgraded and exported", postgres::by_name),
     full("PostgreSQL archives to S3, and is recovered on a new server", postgres::lost_server)
         .requires(fixtures::micromamba),
+    full("each preview of a Git repository gets its own copy of PostgreSQL", previews::copies),
     full("WordPress runs on MariaDB, through a rotation and a restore", mariadb::wordpress),
     full("a single etcd is restored after a rotation", |fixture| restore(fixture, &ETCD)),
     full("a single Valkey is restored after a rotation", |fixture| restore(fixture, &VALKEY)),

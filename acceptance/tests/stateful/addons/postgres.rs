@@ -402,12 +402,13 @@ pub fn fast_failover(fixture: &Fixture) {
     survive("a partition", &|node| link(node, false), &|node| {
         // A container that starts after the verdict gets the route too.
         let (docker, list) =
-            (nodes.docker(SPARE), "ps -q --filter label=com.docker.swarm.service.name=app_client");
+            (nodes.docker(SPARE), "ps -q --filter label=com.docker.swarm.service.name=writer");
         let id = docker.ok(list);
         docker.ok(&format!("kill {id}"));
         wait::until("the new client has an unreachable route", RECOVERY_TIMEOUT, || {
-            let routes = client(fixture, "cat /proc/net/route", "")?;
-            wait::that(docker.ok(list) != id && routes.contains("\t0205\t"), routes)
+            let new = docker.ok(list);
+            let routes = docker.try_run(["exec", &new, "cat", "/proc/net/route"]);
+            wait::that(new != id && routes.out.contains("\t0205\t"), format!("{routes:?}"))
         });
         link(node, true);
     });

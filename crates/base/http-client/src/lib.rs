@@ -44,4 +44,5 @@ pub use fetch::{
 };
 pub use insecure::{InsecureHosts, is_loopback};
 pub use proxy::{Proxies, ProxyError};
+pub use public::is_public;
 pub use transport::{Body, ChunkStream, Response, Source, Transport, Upload, send_over};

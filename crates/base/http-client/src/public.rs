@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 /// Returns whether `address` is globally routable and does not belong to this host.
-pub(crate) fn is_public(address: IpAddr) -> bool {
+pub fn is_public(address: IpAddr) -> bool {
     // Binding succeeds only for this host's own addresses. Exclude them, because the firewall admits local
     // connections.
     is_global(address) && UdpSocket::bind((address.to_canonical(), 0)).is_err()

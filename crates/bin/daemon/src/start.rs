@@ -33,6 +33,7 @@ use crate::settings::{Settings, SettingsError};
 use crate::systemd::{self, HelperCgroup, ServiceManager};
 use futures_util::future::BoxFuture;
 use gantry_api_server::Daemon;
+use gantry_api_server::ImageUpdateController;
 use gantry_auth::registry::RegistryAuthorizer;
 use gantry_controllers::acme::{Acme, AcmeController};
 use gantry_controllers::deployments::DeploymentController;
@@ -436,13 +437,15 @@ fn background_tasks(
 }
 
 /// Registers the controllers that have dependencies outside the `cluster` crate.
-fn register_controllers(settings: &Settings, daemon: &Daemon) {
+fn register_controllers(settings: &Settings, daemon: &Arc<Daemon>) {
     let (controllers, faults) = (daemon.cluster.controllers(), Arc::clone(&daemon.faults));
     controllers.register(|_| DeploymentController::default());
     let cluster = daemon.cluster.clone();
     controllers.register(move |_| RemovalController::new(cluster.clone()));
     let (api, checkouts) = (daemon.dashboard.api.clone(), settings.data_root.join("checkouts"));
     controllers.register(move |_| GitController::new(api.clone(), checkouts.clone()));
+    let shared = Arc::clone(daemon);
+    controllers.register(move |_| ImageUpdateController::new(Arc::clone(&shared)));
     let (cluster, puller) = (daemon.cluster.clone(), Arc::clone(&daemon.puller));
     controllers.register(move |_| StateBackupController::new(cluster.clone(), Arc::clone(&puller)));
     let (cluster, puller) = (daemon.cluster.clone(), Arc::clone(&daemon.puller));

@@ -15,7 +15,7 @@ pub mod secret;
 mod source;
 
 pub use options::{Options, frontend, platforms};
-pub use source::Source;
+pub use source::{LocalDockerfile, Source};
 
 use crate::client::{Call, image_path};
 use crate::context::Context;

@@ -31,6 +31,8 @@ use template::{LOGIN, REBUILT_AT};
 const HA_NODES: i64 = 3;
 /// Leaves room for suffixes such as `_sentinel-primary` in a DNS label.
 const MAX_NAME_LEN: usize = 40;
+/// The variable with the image that runs before an overlay is deployed.
+const PREVIOUS_IMAGE: &str = "PREVIOUS_IMAGE";
 
 /// How to deploy an add-on.
 #[derive(Debug, Clone, Default)]
@@ -185,7 +187,7 @@ pub async fn update(name: &str, update: &Update, context: &Context) -> Result<()
     }
     let overlay = of_version.or((old.value(SETTINGS) != new.value(SETTINGS)).then_some("check"));
     if let Some(overlay) = overlay {
-        let extra = [(overlay, "true"), ("PREVIOUS_IMAGE", &old.image)];
+        let extra = [(overlay, "true"), (PREVIOUS_IMAGE, &old.image)];
         deployment.extra = extra.map(|(key, it)| (key.to_owned(), it.to_owned())).into();
     }
     if let Err(error) = deploy(&first, deployment, context).await {
@@ -315,9 +317,11 @@ async fn deploy(addon: &Addon, deployment: Deployment, context: &Context) -> Res
     let images = ImageOptions { keeps_deployed: true, ..ImageOptions::default() };
     // After waiting, the parameters would be those from before the other deployment.
     let if_running = if confirmed { IfRunning::Cancel } else { IfRunning::Fail };
+    // A deployment of named services records no release, and nobody should roll back to an overlay.
+    let services = project.services.keys().filter(|_| extra.contains_key(PREVIOUS_IMAGE)).cloned().collect();
     up::run(
         project,
-        &Options { images, regenerate, confirmed, if_running, ..Options::exact(origin) },
+        &Options { services, images, regenerate, confirmed, if_running, ..Options::exact(origin) },
         context,
     )
     .await

@@ -1,55 +1,110 @@
-//! Adapts a project that the leader has checked out (docs/guides/deploy-from-git.md).
+//! Deploys a project that the leader has checked out (docs/guides/deploy-from-git.md).
 //!
 //! A preview is changed so that it passes the server's confinement. No protection depends on that.
 
+mod inputs;
+mod mounts;
+pub(crate) mod variables;
+
+use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::{routes, untrusted};
-use gantry_compose::Project;
+use crate::images::{self, ImageOptions};
+use crate::up::{self, Origin};
+use crate::{routes, test_stage, untrusted};
 use gantry_compose::application::is_generated;
 use gantry_compose::model::{Ipam, MountKind};
-use gantry_endpoints::worker::Checkout;
+use gantry_compose::{Project, Request, Skip};
+use gantry_endpoints::worker::{Checkout, Deployed, Preview};
+use gantry_resources::git_repository::redact_values;
+use inputs::Inputs;
 use std::collections::BTreeMap;
-use std::path::Path;
 
 /// The `x-gantry` keys that a preview does not get. Its backups would be mixed with real ones, its faults
 /// could target any service, and nobody would promote its updates.
 const PRODUCTION_SETTINGS: [&str; 3] = ["backup", "faults", "update"];
 
-/// Checks and changes the project of a checkout.
-pub fn adapt(project: &mut Project, checkout: &Checkout) -> Result<()> {
-    check(project, &checkout.root)?;
-    let Some(preview) = &checkout.preview else { return Ok(()) };
+/// Tests, builds and deploys a checkout, unless the application would stay the same. `has_made_file` says
+/// that the request loads a generated Compose file.
+pub(crate) async fn deploy(
+    request: &Request,
+    checkout: &Checkout,
+    has_made_file: bool,
+    context: &Context,
+) -> Result<Deployed> {
+    let loaded = variables::load(request, checkout, context).await?;
+    crate::remote::warn_unset(&loaded.unset, context);
+    let mut project = loaded.project;
+    for name in variables::unused(&project, checkout) {
+        context.warn(format!(
+            "nothing uses the variable {name}. Refer to it as ${{{name}}}, or add `env_file: .env`"
+        ));
+    }
+    // A provider would run one of the repository's files on the manager.
+    if let Some((key, _)) =
+        project.services.iter().find(|(_, it)| it.provider.is_some() || !it.models.is_empty())
+    {
+        let reason = "a deployment from Git cannot use providers or models";
+        return Err(Error::invalid(format!("services.{key}.provider: {reason}")));
+    }
+    let as_written =
+        Request { skip: Skip { paths: true, environment: true, ..Skip::default() }, ..request.clone() };
+    let as_written =
+        variables::load(&as_written, checkout, context).await.map(|it| it.project).unwrap_or_default();
+    let files = mounts::replace(&mut project, &as_written, checkout)?;
+    variables::move_to_secrets(&mut project, checkout)?;
+    if let Some(preview) = &checkout.preview {
+        adapt_preview(&mut project, preview)?;
+    }
+
+    let unchanged = |inputs, sources| {
+        context.notice(format!(
+            "{} stays as it is, because the commit changes none of its inputs",
+            request.name.as_deref().unwrap_or_default()
+        ));
+        Ok(Deployed { inputs, sources, error: None, is_unchanged: true })
+    };
+    let sources = Inputs::of_files(&project, files.values(), checkout)?;
+    let inputs = Inputs::new(&project, files.values(), has_made_file)?;
+    let of_contexts = [&inputs, &sources].map(|it| it.with_contexts(&project, checkout));
+    let is_known = |[inputs, sources]: &[String; 2]| {
+        checkout.inputs.contains(inputs) || checkout.rolled_back_sources.contains(sources)
+    };
+    if is_known(&of_contexts) {
+        return unchanged(checkout.inputs.clone(), Vec::new());
+    }
+    variables::reveal(&mut project, checkout);
+    let (text, commit) = (checkout.origin.clone(), checkout.commit.clone());
+    let mut origin = Origin { text, commit, has_made_file, ..Origin::default() };
+    // The Compose files are temporary.
+    project.files.clear();
+    project.dir.clone_from(&origin.text);
+    test_stage::run(&project, &mut origin.build_log, context).await?;
+    mounts::build(&project, &files, context).await?;
+    let always = ImageOptions { build: true, ..ImageOptions::default() };
+    let images = images::find(&project, &always, &mut origin.build_log, context).await?;
+    let of_images = [&inputs, &sources].map(|it| it.with_images(&images));
+    let [inputs, sources] = [0, 1].map(|kind| vec![of_contexts[kind].clone(), of_images[kind].clone()]);
+    if is_known(&of_images) {
+        return unchanged(inputs, sources);
+    }
+    origin.build_log = redact_values(origin.build_log, checkout.secret_variables.values());
+    let options = up::Options { images: ImageOptions::default(), ..up::Options::exact(origin) };
+    // A rollback of a failed commit needs its sources too.
+    let error = up::run(project, &options, context).await.err().map(|error| error.sentence());
+    Ok(Deployed { inputs, sources, error, is_unchanged: false })
+}
+
+fn adapt_preview(project: &mut Project, preview: &Preview) -> Result<()> {
     untrusted::check(project, "a preview")?;
     separate(project, &preview.domain);
-    if !preview.is_fork {
-        return Ok(());
-    }
-    // Cache mounts are shared between builds, and may contain credentials and compiled code.
-    for build in project.services.values_mut().filter_map(|service| service.build.as_mut()) {
-        build.args.insert("BUILDKIT_CACHE_MOUNT_NS".to_owned(), Some(project.name.clone()));
-    }
-    Ok(())
-}
-
-fn refuse(key: &str, field: &str, reason: &str) -> Result<()> {
-    Err(Error::invalid(format!("services.{key}.{field}: {reason}")))
-}
-
-/// Rejects what cannot work, or is not safe, with a checkout at `root`.
-fn check(project: &Project, root: &Path) -> Result<()> {
-    for (key, service) in &project.services {
-        // A provider would run one of the repository's files on the manager.
-        if service.provider.is_some() || !service.models.is_empty() {
-            return refuse(key, "provider", "a deployment from Git cannot use providers or models");
-        }
-        if service
-            .volumes
-            .iter()
-            .any(|it| it.kind == MountKind::Bind && Path::new(&it.source).starts_with(root))
-        {
-            let reason = "the repository's files cannot be mounted, because the checkout is temporary. Use a \
-                          config, a named volume, or COPY in the Dockerfile";
-            return refuse(key, "volumes", reason);
+    for service in project.services.values_mut() {
+        service.extensions.edit_values("x-gantry", "addons", |binding| {
+            let (addon, part) = binding.split_at(binding.find('.').unwrap_or(binding.len()));
+            format!("{}{part}", preview.addons.get(addon).map_or(addon, String::as_str))
+        });
+        // Cache mounts are shared between builds, and may contain credentials and compiled code.
+        if let Some(build) = service.build.as_mut().filter(|_| preview.is_fork) {
+            build.args.insert("BUILDKIT_CACHE_MOUNT_NS".to_owned(), Some(project.name.clone()));
         }
     }
     Ok(())
@@ -74,6 +129,7 @@ fn separate(project: &mut Project, domain: &str) {
     let built = project.services.iter().filter(|(_, it)| it.build.is_some() && !it.image.is_empty());
     let tags: BTreeMap<String, String> =
         built.map(|(key, it)| (it.image.clone(), format!("{name}-{key}"))).collect();
+    project.extensions.set("x-gantry", "image-updates", None);
     let mut hostnames = Vec::new();
     for service in project.services.values_mut() {
         service.container_name.clear();

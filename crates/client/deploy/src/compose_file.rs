@@ -53,20 +53,10 @@ impl Host for FileHost<'_> {
 /// The variables do not come from the environment, where a user could set those that control this process.
 pub async fn read(request: Request, file: &ComposeFile, context: &Context) -> Result<Project> {
     let request = Request { files: vec![STDIN.to_owned()], ..request };
-    let mut project = load_file(&request, file, context).await?;
-    keep_secrets(&mut project, &file.secrets);
-    Ok(project)
-}
-
-/// Loads a project from local files, with `variables` in place of the environment.
-pub async fn read_with(request: &Request, variables: Variables, context: &Context) -> Result<Project> {
-    load_file(request, &ComposeFile { variables, ..ComposeFile::default() }, context).await
-}
-
-async fn load_file(request: &Request, file: &ComposeFile, context: &Context) -> Result<Project> {
-    let read = |local: &LocalHost| load(request, &FileHost { file, local: Some(local) });
-    let loaded = remote::with_copies(read, context).await?;
+    let read = |local: &LocalHost| load(&request, &FileHost { file, local: Some(local) });
+    let mut loaded = remote::with_copies(read, context).await?;
     remote::warn_unset(&loaded.unset, context);
+    keep_secrets(&mut loaded.project, &file.secrets);
     Ok(loaded.project)
 }
 

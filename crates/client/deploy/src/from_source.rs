@@ -8,13 +8,13 @@
 use super::recipe::Recipe;
 use super::source::{Source, compose_file};
 use super::up::{self, Origin};
-use super::{checkout, compose_file, load, ports, test_stage};
+use super::{checkout, load, ports, test_stage};
 use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use gantry_compose::Request;
-use gantry_endpoints::worker::Checkout;
+use gantry_endpoints::worker::{Checkout, Deployed};
 use serde_json::{Value, json};
 use std::io::Write;
 
@@ -38,27 +38,50 @@ pub struct Options {
 
 /// Builds and runs a source.
 pub async fn run(source: Source, options: Options, context: &Context) -> Result<()> {
-    build_and_run(source, options, None, context).await
+    let has_file = compose_file(&source.dir).is_some();
+    let (request, _file) = request(&source, options.clone(), has_file, false, context).await?;
+    let mut project = load::read(&request, context).await?;
+    let mut origin = Origin { text: source.origin, has_made_file: !has_file, ..Origin::default() };
+    if !has_file {
+        // Do not record a Compose file that is temporary.
+        project.files.clear();
+        project.dir.clone_from(&origin.text);
+    }
+    if options.test {
+        test_stage::run(&project, &mut origin.build_log, context).await?;
+    }
+    let options = up::Options { confirmed: options.confirmed, ..up::Options::exact(origin) };
+    up::run(project, &options, context).await?;
+    if has_file { Ok(()) } else { report_address(&source.name, context).await }
 }
 
 /// Tests, builds and runs a checkout of the Git controller as the application `name`.
-pub(crate) async fn run_checkout(name: &str, checkout: &Checkout, context: &Context) -> Result<()> {
+pub(crate) async fn run_checkout(name: &str, checkout: &Checkout, context: &Context) -> Result<Deployed> {
     let source = Source::find(&format!("{}/{}", checkout.root.display(), checkout.directory), Some(name))?;
     let context = &Context { build_memory: checkout.build_memory, ..context.clone() };
-    build_and_run(source, Options { test: true, ..Options::default() }, Some(checkout), context).await
+    let has_file = compose_file(&source.dir).is_some() || checkout.variables.contains_key("COMPOSE_FILE");
+    let variables = checkout::variables::public(checkout).into_iter().filter(|_| !has_file);
+    let options = Options {
+        env: variables.map(|(name, value)| format!("{name}={value}")).collect(),
+        ..Options::default()
+    };
+    let (request, _file) = request(&source, options, has_file, checkout.preview.is_some(), context).await?;
+    let deployed = checkout::deploy(&request, checkout, !has_file, context).await?;
+    if !has_file {
+        report_address(name, context).await?;
+    }
+    Ok(deployed)
 }
 
-async fn build_and_run(
-    source: Source,
+/// Returns the request that loads the source's Compose file, or else a temporary one, which it also returns.
+async fn request(
+    source: &Source,
     mut options: Options,
-    checkout: Option<&Checkout>,
+    has_file: bool,
+    is_preview: bool,
     context: &Context,
-) -> Result<()> {
-    let variables = checkout.map(|checkout| &checkout.variables);
-    let has_file =
-        compose_file(&source.dir).is_some() || variables.is_some_and(|it| it.contains_key("COMPOSE_FILE"));
-    let text = checkout.map_or(&source.origin, |checkout| &checkout.origin).clone();
-    let origin = Origin { text, has_made_file: !has_file, ..Origin::default() };
+) -> Result<(Request, Option<tempfile::NamedTempFile>)> {
+    let request = load::request(&source.dir, Some(source.name.clone()))?;
     if has_file {
         let alone = [
             ("--publish", options.publish.is_some()),
@@ -71,8 +94,7 @@ async fn build_and_run(
                  the Compose file instead"
             )));
         }
-        let request = load::request(&source.dir, Some(source.name))?;
-        return deploy(&request, checkout, &options, origin, context).await;
+        return Ok((request, None));
     }
     let recipe = Recipe::find(&source.dir)?;
     context.progress(format!("{}: {}", source.name, recipe.kind));
@@ -86,39 +108,11 @@ async fn build_and_run(
         context
             .warn(format!("the Procfile's {name:?} process is not started. To run it, add a Compose file"));
     }
-    options.env.extend(variables.into_iter().flatten().map(|(name, value)| format!("{name}={value}")));
     if options.publish.is_none() {
         options.publish = present_port(&source.name, context).await;
     }
-    let file = project(&options, &source, &recipe, checkout.is_some_and(|it| it.preview.is_some()))?;
-    let files = vec![file.path().display().to_string()];
-    let request = Request { files, ..load::request(&source.dir, Some(source.name.clone()))? };
-    deploy(&request, checkout, &options, origin, context).await?;
-    report_address(&source.name, context).await
-}
-
-async fn deploy(
-    request: &Request,
-    checkout: Option<&Checkout>,
-    options: &Options,
-    mut origin: Origin,
-    context: &Context,
-) -> Result<()> {
-    let mut project = match checkout {
-        Some(checkout) => compose_file::read_with(request, checkout.variables.clone(), context).await?,
-        None => load::read(request, context).await?,
-    };
-    checkout.map_or(Ok(()), |checkout| checkout::adapt(&mut project, checkout))?;
-    if origin.has_made_file || checkout.is_some() {
-        // Do not record a Compose file that is temporary.
-        project.files.clear();
-        project.dir.clone_from(&origin.text);
-    }
-    if options.test {
-        test_stage::run(&project, &mut origin.build_log, context).await?;
-    }
-    up::run(project, &up::Options { confirmed: options.confirmed, ..up::Options::exact(origin) }, context)
-        .await
+    let file = project(&options, source, &recipe, is_preview)?;
+    Ok((Request { files: vec![file.path().display().to_string()], ..request }, Some(file)))
 }
 
 /// Returns the application's current published port, so that a redeployment can reuse it.

@@ -470,6 +470,11 @@ pub(crate) async fn latest_digest(tag: &str, platform: &str, context: &Context) 
     })
 }
 
+/// Returns when a tag was last pulled or set on this node.
+pub(crate) async fn tagged_at(tag: &str, context: &Context) -> Result<Option<Timestamp>> {
+    Ok(inspect_image(tag, context).await?.and_then(|found| found.text("Metadata.LastTagTime").parse().ok()))
+}
+
 fn is_older(found: &Value, age: Duration) -> bool {
     let tagged: Option<Timestamp> = found.text("Metadata.LastTagTime").parse().ok();
     let elapsed = tagged.map(|tagged| Timestamp::now().duration_since(tagged).unsigned_abs());

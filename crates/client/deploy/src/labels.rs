@@ -6,7 +6,7 @@ use gantry_compose::{Project, Service};
 use gantry_model::digest::Digest;
 use gantry_model::network::NetworkSpec;
 use gantry_model::service::ServiceSpec;
-use gantry_resources::application::{Condition, Dependencies, Dependency, LABEL_DIR};
+use gantry_resources::application::{Condition, Dependencies, Dependency, LABEL_DIR, with_image_digest};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -24,12 +24,21 @@ fn without_team(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     labels
 }
 
+fn service_hash(spec: &ServiceSpec) -> String {
+    let mut spec = ServiceSpec { labels: without_team(&spec.labels), ..spec.clone() };
+    let image = spec.task_template.container_spec.as_mut().map(|it| &mut it.image);
+    match image.and_then(|image| Some(image.split_off(image.find("@sha256:")? + "@sha256:".len()))) {
+        Some(image_digest) => with_image_digest(&digest(&spec), &image_digest),
+        None => digest(&spec),
+    }
+}
+
 /// Adds the Compose labels to a service spec, including the config hash that later deployments use to detect
 /// changes.
 pub fn mark(key: &str, spec: &mut ServiceSpec, project: &Project) {
     let needs = project.services.get(key).map(dependency_label).unwrap_or_default();
     let labels = [
-        (LABEL_HASH, digest(&ServiceSpec { labels: without_team(&spec.labels), ..spec.clone() })),
+        (LABEL_HASH, service_hash(spec)),
         (LABEL_DIR, project.dir.clone()),
         (LABEL_FILES, project.files.join(",")),
         (LABEL_NEEDS, needs),

@@ -24,7 +24,7 @@ const MAX_FILES: usize = 500;
 ///
 /// If a file cannot be read, it is skipped here. A later step reports the error, because that step can name
 /// the Compose key that refers to the file.
-fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> {
+pub(crate) fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> {
     let secrets = project.secrets.values().filter(|secret| !secret.external).map(|secret| &secret.file);
     let configs = project.configs.values().filter(|config| !config.external).map(|config| &config.file);
     let filters = filter_files(project);

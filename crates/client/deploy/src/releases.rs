@@ -5,6 +5,10 @@ use super::{images, preview};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
+use crate::project;
+use gantry_compose::Project;
+use gantry_compose::application::Facts;
+use gantry_compose::model::PullPolicy;
 use gantry_endpoints::applications::{RedeployApplication, RollBackApplication};
 use gantry_model::pull_auth::PullAuth;
 use gantry_model::service::ServiceSpec;
@@ -132,6 +136,45 @@ pub async fn redeploy(name: &str, number: u64, context: &Context) -> Result<()> 
     let send =
         async || context.client.call(RedeployApplication { name: name.into(), body: body.clone() }).await;
     deployments.finish(&deployments.when_due(IfRunning::Wait, send).await?).await?.report(context);
+    Ok(())
+}
+
+/// Makes services keep the images that a redeployment has given them, unless this node's tags have got
+/// other ones since. Otherwise the next `up` would return to older images, which may not read the data any
+/// more.
+pub(crate) async fn keep_refreshed(
+    project: &Project,
+    options: &images::ImageOptions,
+    facts: &mut Facts,
+    existing: &[Value],
+    context: &Context,
+) -> Result<()> {
+    let changed = |service: &Value| {
+        let (key, deployed) = (project::key(service), service.text("Spec.TaskTemplate.ContainerSpec.Image"));
+        let image = facts
+            .images
+            .get(key)
+            .filter(|it| project.services.get(key).is_some_and(|own| images::is_tracked(own, it)))?;
+        let ((tag, digest), (own_tag, own_digest)) =
+            deployed.split_once('@').zip(image.reference.split_once('@'))?;
+        (tag == own_tag && digest != own_digest)
+            .then(|| (key.to_owned(), tag.to_owned(), deployed.to_owned()))
+    };
+    let changed = Vec::from_iter(existing.iter().filter_map(changed));
+    let releases = if changed.is_empty() { Vec::new() } else { all(&project.name, context).await? };
+    for (key, tag, deployed) in changed {
+        let policy = options.pull.clone().or_else(|| project.services[&key].when_pulled());
+        // Any other tag of the same image changes its time too.
+        let is_outdated = policy != Some(PullPolicy::Always)
+            && releases.iter().any(|it| it.spec.image(&key) == Some(&facts.images[&key].reference));
+        let mut same = releases.iter().filter(|it| it.spec.image(&key) == Some(&deployed));
+        if let Some(refreshed_at) = same.find_map(|it| it.spec.refreshed_at.get(&key))
+            && (is_outdated
+                || images::tagged_at(&tag, context).await?.is_none_or(|it| it < refreshed_at.timestamp()))
+        {
+            facts.images.entry(key).and_modify(|image| image.reference = deployed);
+        }
+    }
     Ok(())
 }
 

@@ -59,12 +59,25 @@ async fn test(
             Ok(BuildOutcome::Image(image)) => build::forget(&image, &known, context).await,
             Ok(BuildOutcome::Report(_)) => {}
             Err(error) => {
-                context.notice(format!("the tests of service {key} failed, so nothing was deployed"));
+                let failed = match failed_stage(log) {
+                    Some(stage) if stage.eq_ignore_ascii_case(STAGE) => "the tests".to_owned(),
+                    Some(stage) => format!("the stage {stage}"),
+                    None => "the build".to_owned(),
+                };
+                context.notice(format!("{failed} of service {key} failed, so nothing was deployed"));
                 return Err(error);
             }
         }
     }
     Ok(())
+}
+
+/// Returns the stage of the step that has failed, from the lines `#7 [build 2/3] RUN make` and `#7 ERROR: …`.
+fn failed_stage(log: &str) -> Option<&str> {
+    let (step, _) =
+        log.lines().rev().find_map(|line| line.split_once(" ERROR: ").filter(|it| !it.0.contains(' ')))?;
+    let title = log.lines().rev().find_map(|line| line.strip_prefix(step)?.strip_prefix(" ["))?;
+    title.split_once(']')?.0.split_whitespace().rev().nth(1)
 }
 
 /// A Dockerfile that cannot be read has no stages here. The build that follows reports the problem.

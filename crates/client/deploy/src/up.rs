@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::event::{Operation, Status};
 use crate::json::JsonPath;
+use crate::releases;
 use gantry_compose::Project;
 use gantry_compose::application::{Application, Facts, application};
 use gantry_model::secret::DataSpec;
@@ -81,6 +82,8 @@ impl Options {
 pub struct Origin {
     /// Directory path, or repository and commit.
     pub text: String,
+    /// The commit, if the Git controller deploys it.
+    pub commit: String,
     /// Whether it is an untrusted template, which the server confines.
     pub is_template: bool,
     /// Whether the Compose file was generated because the source had none.
@@ -188,6 +191,7 @@ impl Up<'_> {
             project::services(&name, context),
             resources::check_external(&self.project, context),
         )?;
+        releases::keep_refreshed(&self.project, &options.images, &mut self.facts, &existing, context).await?;
         let removed = resources::lost(&self.project, &existing, options.remove_orphans, context);
         let without_providers = provider::as_before(&self.project, &existing)?;
         let (application, mut request) =
@@ -253,6 +257,7 @@ async fn dry_run(
     load_secret_key(project, &mut facts, deployments).await?;
     // Listing fails on a node that is not yet in a cluster, which has no services.
     let existing = project::services(&project.name, context).await.unwrap_or_default();
+    releases::keep_refreshed(project, &options.images, &mut facts, &existing, context).await?;
     let providers = project.services.iter().filter(|(_, service)| service.provider.is_some());
     let project = &*provider::as_before(project, &existing)?;
     let removed = resources::lost(project, &existing, options.remove_orphans, context);
@@ -437,12 +442,14 @@ impl Options {
             allow_shared_volumes: self.allow_shared_volumes,
             confirmed: self.confirmed || self.renew_anon_volumes || self.dry_run,
             release_source: is_release.then(String::new),
+            release_commit: self.origin.commit.clone(),
             is_template: self.origin.is_template,
             snapshot: self.snapshot || application.snapshot,
             prune: !self.no_start,
             has_local_paths: facts.is_local,
             timeout: self.wait_timeout.filter(|seconds| *seconds > 0),
             tracked_images: tracked.map(|(key, _)| key.clone()).collect(),
+            image_updates: application.image_updates.clone(),
             faults: application.faults.clone(),
             ..objects
         };

@@ -40,7 +40,9 @@ async fn perform(name: String, action: Action, context: &Context) -> Result<()> 
     let lifecycle = async |action| lifecycle::run(&name, action, Default::default(), context).await;
     match action {
         Action::Up { file, dry_run } => up::deploy_file(name, file, dry_run, context).await,
-        Action::Checkout(checkout) => from_source::run_checkout(&name, &checkout, context).await,
+        Action::Checkout(checkout) => from_source::run_checkout(&name, &checkout, context)
+            .await
+            .map(|it| emit(worker::Event::Deployed(it))),
         Action::Redeploy { release } => releases::redeploy(&name, release, context).await,
         Action::Rollback { release, confirmed, with_data } => {
             let request =
@@ -50,10 +52,11 @@ async fn perform(name: String, action: Action, context: &Context) -> Result<()> 
         Action::Stop => lifecycle(lifecycle::Action::Stop).await,
         Action::Start => lifecycle(lifecycle::Action::Start).await,
         Action::Restart => lifecycle(lifecycle::Action::Restart).await,
-        Action::Down { volumes } => {
+        Action::Down { volumes, images } => {
             let volumes = if volumes { VolumePolicy::All } else { VolumePolicy::Keep };
             let options = removal::Options { volumes, if_running: IfRunning::Cancel, ..Default::default() };
-            removal::run(&name, options, context).await
+            removal::run(&name, options, context).await?;
+            if images { removal::remove_images(&name, context).await } else { Ok(()) }
         }
         Action::Templates => {
             let entries = catalog::entries(context).await?;
@@ -69,6 +72,9 @@ async fn perform(name: String, action: Action, context: &Context) -> Result<()> 
             let time = time.map(|it| it.parse()).transpose();
             let time = time.map_err(|error| Error::invalid(format!("invalid time: {error}")))?;
             addon::restore::copy(&source, &name, time, &BTreeMap::new(), context).await
+        }
+        Action::PreviewAddon { source, data } => {
+            addon::restore::for_preview(&source, &name, data, context).await
         }
         Action::Catalog { source } => catalog::add(name, &source, context).await,
     }

@@ -4,7 +4,9 @@ use crate::peers::ClusterPeers;
 use gantry_api::auth::AuthConfig;
 use gantry_api::auth::decode_auth;
 use gantry_cluster::{NodeStream, TrackerClient};
+use gantry_images::client::Peer;
 use gantry_images::p2p::Peers;
+use gantry_images::pull::RemoteImage;
 use gantry_images::{Image, Locks, PullOptions, Registries, RegistryAuth, Store};
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::error::chain;
@@ -102,6 +104,32 @@ impl Puller {
     fn options_for(&self, image: &Reference, auth: Option<&PullAuth>) -> PullOptions {
         let auth = auth.and_then(|auth| decode_auth(auth.header())).filter(|auth| is_for(auth, image));
         self.options(auth.map(registry_auth))
+    }
+
+    /// Asks a tag's registry for its image, without pulling. Returns `None` if that has the digest `known`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the tag is invalid or unknown, or the registry is unreachable or denies access.
+    pub async fn changed_image(
+        &self,
+        tag: &str,
+        known: &str,
+        auth: Option<&PullAuth>,
+    ) -> Result<Option<RemoteImage>, PullError> {
+        let reference = Reference::parse(tag)?.with_default_tag();
+        let auth = self.options_for(&reference, auth).auth;
+        // Docker Hub counts a `GET` of a manifest as a pull, but not a `HEAD`. A mirror decides what nodes
+        // get.
+        if !self.registries.has_mirror(reference.domain())
+            && let Ok(repository) = Peer::source(&reference, auth.clone(), &self.registries).await
+            && let Ok(Some(digest)) = repository.digest(&reference.selector()).await
+            && digest.to_string() == known
+        {
+            return Ok(None);
+        }
+        let remote = self.images.remote(&reference, auth, &self.registries).await?;
+        Ok(Some(remote).filter(|remote| remote.digest.to_string() != known))
     }
 
     /// Returns the registry configuration.

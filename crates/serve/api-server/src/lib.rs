@@ -32,4 +32,4 @@ mod subscriptions;
 mod watch;
 
 pub use daemon::{ApiSettings, Daemon, HandlerState};
-pub use routes::{openapi, router};
+pub use routes::{ImageUpdateController, openapi, router};

@@ -61,6 +61,8 @@ mod tasks;
 mod unsupported;
 mod volumes;
 
+pub use services::image_updates::ImageUpdateController;
+
 use crate::daemon::{Daemon, Shared};
 use crate::routing::{Routes, get};
 use axum::Router;

@@ -53,8 +53,10 @@ pub async fn schema() -> axum::Json<Value> {
     const EXTENSION: &str = include_str!("../../../../docs/reference/x-gantry.schema.json");
     let mut schema = gantry_compose::json_schema();
     schema["$defs"] = serde_json::from_str::<Value>(EXTENSION).unwrap_or_default()["$defs"].take();
-    let service = &mut schema["properties"]["services"]["additionalProperties"];
-    service["properties"]["x-gantry"] = json!({"$ref": "#/$defs/x-gantry"});
+    for section in ["services", "jobs"] {
+        let entry = &mut schema["properties"][section]["additionalProperties"];
+        entry["properties"]["x-gantry"] = json!({"$ref": "#/$defs/x-gantry"});
+    }
     axum::Json(schema)
 }
 
@@ -102,7 +104,7 @@ fn failed(operation: &str) -> impl FnOnce(io::Error) -> ApiError {
 /// command makes.
 fn admit(principal: &Principal, request: &DeployRequest) -> Result<Option<Arc<str>>, ApiError> {
     let verb = match request.action {
-        Action::Checkout(_) => {
+        Action::Checkout(_) | Action::PreviewAddon { .. } => {
             return Err(ApiError::bad_request("only the Git controller deploys checkouts"));
         }
         Action::Up { dry_run: true, .. } => "preview",

@@ -8,7 +8,7 @@ use gantry_model::team::team_of;
 use gantry_planner::State;
 use gantry_rbac::{Kind, Operation, Verb};
 use gantry_resources::application::LABEL_STACK;
-use gantry_resources::git_repository::GitRepository;
+use gantry_resources::git_repository::{GitRepository, GitUrl};
 use gantry_resources::{Metadata, RawResource, Resource};
 use gantry_worker::secrets;
 
@@ -51,7 +51,9 @@ pub fn admit(
     principal.audit_event.is_about(verb.as_str(), GitRepository::KIND, &name);
 
     let stored = state.resources().get::<GitRepository>(&name).map(|old| old.spec);
+    keep_secrets(&mut spec, stored)?;
     if stored.is_some_and(|old| spec == GitRepository { force_update: spec.force_update, ..old.clone() }) {
+        *resource = resource.with_spec(&spec);
         return Ok(());
     }
     if !principal.is_interactive() || principal.permissions.are_narrowed() {
@@ -83,6 +85,28 @@ pub fn admit(
     }
     secrets::auth_config(state, principal, &spec.registry_secret).map_err(|error| invalid(&error))?;
     resource.spec = RawResource::new(GitRepository::KIND, &name, &spec).spec;
+    Ok(())
+}
+
+/// Fills in what responses omit, and creates a deploy key for an SSH URL.
+fn keep_secrets(spec: &mut GitRepository, stored: Option<&GitRepository>) -> Result<(), ApiError> {
+    let old = stored.cloned().unwrap_or_default();
+    let production = (&mut spec.secret_variables, &old.secret_variables);
+    for (new, old) in [production, (&mut spec.previews.secret_variables, &old.previews.secret_variables)] {
+        for (name, value) in new.iter_mut().filter(|(_, value)| value.is_empty()) {
+            let missing = || ApiError::bad_request(format!("the secret variable {name} needs a value"));
+            value.clone_from(old.get(name).ok_or_else(missing)?);
+        }
+    }
+    spec.secret_version = old.secret_version + u64::from(spec.secret_variables != old.secret_variables);
+    let has_changed = spec.previews.secret_variables != old.previews.secret_variables;
+    spec.previews.secret_version = old.previews.secret_version + u64::from(has_changed);
+    (spec.deploy_key, spec.private_key) = (old.deploy_key, old.private_key);
+    if spec.private_key.is_empty() && GitUrl::parse(&spec.url).is_some_and(|it| it.scheme == "ssh") {
+        let generated = super::ssh::generate_key();
+        (spec.deploy_key, spec.private_key) =
+            generated.map_err(|_| ApiError::internal("failed to generate a deploy key"))?;
+    }
     Ok(())
 }
 

@@ -8,10 +8,13 @@
 //! so a replayed or delayed webhook cannot deploy an older one.
 
 mod admission;
+mod checkout;
 mod environments;
+mod lfs;
 mod process;
 mod provider;
 mod remote;
+mod ssh;
 mod sync;
 mod webhook;
 
@@ -26,6 +29,7 @@ use gantry_planner::{Change, State};
 use gantry_resources::Resource as _;
 use gantry_resources::git_repository::GitRepository;
 use gantry_resources::recovery::DisasterRecovery;
+use gantry_resources::release::Release;
 use gantry_worker::LocalApi;
 use jiff::Timestamp;
 use std::collections::HashMap;
@@ -97,7 +101,8 @@ impl Check {
 impl GitController {
     /// Creates the controller for one leadership term. It owns `dir`, which holds the checkouts.
     pub fn new(api: LocalApi, dir: PathBuf) -> Self {
-        let site = Arc::new(Site { api, dir, builds: Semaphore::new(MAX_BUILDS) });
+        let site =
+            Arc::new(Site { api, dir, builds: Semaphore::new(MAX_BUILDS), workspaces: Default::default() });
         Self { site, tasks: Tasks::default(), checks: HashMap::new(), is_clean: false }
     }
 }
@@ -123,10 +128,16 @@ impl Controller for GitController {
         self.checks.retain(|id, check| {
             repositories.get::<GitRepository>(&check.name).is_some_and(|it| it.metadata.id == *id)
         });
+        self.site.workspaces.lock().retain(|id, _| self.checks.contains_key(id));
         let mut step = Step { changes: Vec::new(), effects: Vec::new(), wake_at: None };
         for repository in repositories.all::<GitRepository>().filter(|_| !state.is_recovering()) {
             let (id, name) = (&repository.metadata.id, &repository.metadata.name);
-            if self.tasks.running().any(|running| running == id) {
+            let mut status = repository.status.clone();
+            sync::observe_releases(state, &mut status);
+            if status != *repository.status {
+                step.changes.push(Change::replace(repository.raw.with_status(&status).into()));
+                continue;
+            } else if self.tasks.running().any(|running| running == id) {
                 continue;
             }
             let trigger = Trigger::new(repository);
@@ -158,9 +169,9 @@ impl Controller for GitController {
         step
     }
 
-    async fn apply(&mut self, _: &Term, checks: Vec<Check>) -> Result<()> {
+    async fn apply(&mut self, term: &Term, checks: Vec<Check>) -> Result<()> {
         for check in checks {
-            let task = sync::run(Arc::clone(&self.site), check.id.clone(), check.name.clone());
+            let task = sync::run(Arc::clone(&self.site), term.clone(), check.id.clone(), check.name.clone());
             self.tasks.spawn(check.id.clone(), task);
             self.checks.insert(check.id.clone(), check);
         }
@@ -168,7 +179,11 @@ impl Controller for GitController {
     }
 
     fn watches(&self) -> &'static [Watched] {
-        &[Watched::Resource(GitRepository::KIND), Watched::Resource(DisasterRecovery::KIND)]
+        &[
+            Watched::Resource(GitRepository::KIND),
+            Watched::Resource(Release::KIND),
+            Watched::Resource(DisasterRecovery::KIND),
+        ]
     }
 
     async fn notified(&mut self) {

@@ -1,6 +1,6 @@
 //! The REST APIs of GitHub, GitLab and Gitea: commit statuses and pull requests.
 
-use super::environments::BRANCH;
+use super::environments::{BRANCH, is_fork};
 use bytes::Bytes;
 use gantry_http_client::Config;
 use gantry_resources::git_repository::{
@@ -50,7 +50,8 @@ struct Page {
 
 impl Api<'_> {
     fn url(&self, rest: &str) -> String {
-        let (origin, path) = origin_and_path(&self.spec.url);
+        let url = self.spec.web_url();
+        let (origin, path) = origin_and_path(&url);
         let host = origin.split("://").last().unwrap_or_default();
         let given = self.spec.api_url.trim_end_matches('/');
         // The path under which the server is served. Only GitLab has more segments after it than OWNER/NAME.
@@ -74,14 +75,16 @@ impl Api<'_> {
         }
     }
 
-    /// Sets the status of an environment's commit.
-    pub async fn report(&self, environment: &Environment) -> Result<(), ProviderError> {
+    /// Sets the status of an environment's commit, which links to `link`.
+    pub async fn report(&self, environment: &Environment, link: Option<String>) -> Result<(), ProviderError> {
         // GitLab rejects a status for a commit that is on none of the project's branches.
-        if self.provider == Provider::Gitlab && !environment.reference.starts_with(BRANCH) {
+        if self.provider == Provider::Gitlab && is_fork(&environment.reference) {
             return Ok(());
         }
         let url = self.url(&format!("statuses/{}", environment.commit));
-        self.send(Method::POST, url, status(self.provider, environment).to_string().into()).await.map(drop)
+        self.send(Method::POST, url, status(self.provider, environment, link).to_string().into())
+            .await
+            .map(drop)
     }
 
     /// Returns the references of all open pull requests from forks. Fails instead of returning some of them,
@@ -130,16 +133,22 @@ impl Api<'_> {
 }
 
 /// Returns the body that sets a commit status.
-fn status(provider: Provider, environment: &Environment) -> Value {
+fn status(provider: Provider, environment: &Environment, link: Option<String>) -> Value {
     let name = &environment.application;
     let (state, description) = match (environment.state, provider) {
         (EnvironmentState::Deployed, _) => ("success", format!("Deployed as {name}")),
+        (EnvironmentState::Unchanged | EnvironmentState::RolledBack, _) => {
+            ("success", format!("Nothing to change in {name}"))
+        }
         (EnvironmentState::Failed, Provider::Gitlab) => ("failed", format!("Run: gantry git logs {name}")),
         (EnvironmentState::Failed, _) => ("failure", format!("Run: gantry git logs {name}")),
         (_, Provider::Gitlab) => ("running", format!("Deploying as {name}")),
         _ => ("pending", format!("Deploying as {name}")),
     };
     let mut body = json!({"state": state, "context": format!("gantry/{name}"), "description": description});
+    if let Some(link) = link {
+        body["target_url"] = link.into();
+    }
     // Otherwise GitLab picks any branch that contains the commit.
     if let Some(branch) = environment.reference.strip_prefix(BRANCH).filter(|_| provider == Provider::Gitlab)
     {

@@ -166,6 +166,13 @@ pub enum Source {
     Cluster,
 }
 
+impl Source {
+    /// Returns the source for the daemon's own actions. Those from [`Self::Cluster`] would not be audited.
+    pub fn this_process() -> Self {
+        Self::Process { uid: rustix::process::geteuid().as_raw(), pid: std::process::id().cast_signed() }
+    }
+}
+
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

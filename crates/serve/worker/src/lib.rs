@@ -87,14 +87,9 @@ impl Jail {
         Ok(Self { dir, is_unlimited, _server: AbortOnDropHandle::new(server) })
     }
 
-    /// Creates a writable directory in the jail, and returns its path on the host.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the directory exists or cannot be created.
-    pub fn create_dir(&self, name: &str) -> io::Result<PathBuf> {
-        let path = self.dir.path().join(name);
-        std::fs::create_dir(&path).map(|()| path)
+    /// Returns the path on the host of an entry in the jail's root.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
     }
 
     /// Starts a worker for the application or catalog `name`, and returns its events. `credentials` are those
@@ -110,12 +105,17 @@ impl Jail {
         action: Action,
         credentials: Option<String>,
     ) -> io::Result<BoxStream<'static, Event>> {
-        use Action::{Checkout, CopyAddon, Install, RotatePassword, UpdateAddon};
+        use Action::{Checkout, CopyAddon, Install, PreviewAddon, RotatePassword, UpdateAddon};
         if matches!(
             action,
-            Install { .. } | Checkout(_) | UpdateAddon { .. } | RotatePassword | CopyAddon { .. }
+            Install { .. }
+                | Checkout(_)
+                | UpdateAddon { .. }
+                | RotatePassword
+                | CopyAddon { .. }
+                | PreviewAddon { .. }
         ) {
-            self.create_dir(TMP)?;
+            std::fs::create_dir(self.path(TMP))?;
         }
         // Adding a catalog deploys nothing, and needs `git` or the directory that an administrator names.
         let has_host_access = self.is_unlimited && matches!(action, Action::Catalog { .. });

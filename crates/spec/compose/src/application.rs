@@ -37,6 +37,7 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, PublishMode, ServiceSpec};
 use gantry_model::subnet::Subnet;
 use gantry_resources::application::api::GeneratedSecret;
+use gantry_resources::image_update::ImageUpdate;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
@@ -58,6 +59,8 @@ pub struct Application {
     pub faults: Vec<FaultSpec>,
     /// Whether each release records a snapshot of the data.
     pub snapshot: bool,
+    /// The settings for image updates, if they are turned on.
+    pub image_updates: Option<ImageUpdate>,
     /// Warnings about settings that have no effect.
     pub ignored: Vec<Diagnostic>,
 }
@@ -284,6 +287,7 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Unsu
         configs: data::configs(project, facts, &mut notes),
         generated_secrets: addons::generated_secrets(project, &mut notes),
         snapshot: extension::has_snapshots(project, &mut notes),
+        image_updates: extension::image_updates(project, &mut notes),
         ..Application::default()
     };
     let backups = extension::backup_defaults(project, &mut notes);

@@ -3,6 +3,7 @@
 //!
 //! Both sides are the same executable, so the format may change in any release.
 
+use gantry_resources::git_repository::PreviewData;
 use gantry_resources::release::ComposeFile;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ pub enum Action {
         dry_run: bool,
     },
     /// Tests, builds and deploys a checkout of a Git repository.
-    Checkout(Checkout),
+    Checkout(Box<Checkout>),
     /// Deploys a release's specs with the newest images of their tags.
     Redeploy {
         /// The number of the release.
@@ -64,6 +65,9 @@ pub enum Action {
         /// Whether to remove its volumes too.
         #[serde(default)]
         volumes: bool,
+        /// Whether to remove the images that were built for it.
+        #[serde(default)]
+        images: bool,
     },
     /// Lists the templates of all catalogs.
     Templates,
@@ -96,6 +100,14 @@ pub enum Action {
         /// The time in RFC 3339 format. The default is the latest state.
         time: Option<String>,
     },
+    /// Creates a single server without backups that is otherwise like another add-on.
+    #[serde(rename = "preview-addon")]
+    PreviewAddon {
+        /// The name of the original.
+        source: String,
+        /// The data to start with.
+        data: PreviewData,
+    },
     /// Adds or updates a catalog.
     Catalog {
         /// A Git URL, `oci://REFERENCE` or directory.
@@ -113,23 +125,49 @@ pub enum Event {
     Warning(String),
     /// The name, description and parameters of a template.
     Template(serde_json::Value),
+    /// What has become of a checkout.
+    Deployed(Deployed),
     /// The work is done.
     Succeeded,
     /// The work has ended with this error.
     Failed(String),
 }
 
+/// The result of [`Action::Checkout`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deployed {
+    /// The value of [`Checkout::inputs`] for the next commit.
+    pub inputs: Vec<String>,
+    /// The value of [`Checkout::rolled_back_sources`] if this commit is rolled back. Empty keeps the last
+    /// one.
+    pub sources: Vec<String>,
+    /// The error, if the deployment itself has failed. It may have updated some services.
+    pub error: Option<String>,
+    /// Whether nothing was deployed, because the inputs are the same as before.
+    pub is_unchanged: bool,
+}
+
 /// A checkout of a Git repository in the worker's root directory.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Checkout {
     /// The repository and commit, which the release records.
     pub origin: String,
+    /// The commit.
+    pub commit: String,
+    /// Git's object ID of each directory and submodule, by its path relative to `root`.
+    pub trees: BTreeMap<String, String>,
+    /// Digests of what the last deployment was made from.
+    pub inputs: Vec<String>,
+    /// Digests of the files of a commit that was rolled back. A commit with the same ones is not deployed.
+    pub rolled_back_sources: Vec<String>,
     /// The checkout's absolute path.
     pub root: PathBuf,
     /// The project's directory, relative to `root`.
     pub directory: String,
     /// The variables to use in place of the environment.
     pub variables: BTreeMap<String, String>,
+    /// The variables that may reach containers only as secrets.
+    pub secret_variables: BTreeMap<String, String>,
     /// The memory limit of each build step, in bytes.
     pub build_memory: Option<u64>,
     /// Set if the application is a preview.
@@ -143,4 +181,6 @@ pub struct Preview {
     pub domain: String,
     /// Whether the source is a pull request from a fork, and so untrusted.
     pub is_fork: bool,
+    /// Its own add-ons, by the name that the Compose file binds.
+    pub addons: BTreeMap<String, String>,
 }

@@ -59,6 +59,8 @@ pub struct Confinement {
     /// The names of the secrets, configs and add-ons of other applications that a branch may use, and of the
     /// registries that a fork may use.
     pub allowed: Vec<String>,
+    /// The add-ons that were created for this preview.
+    pub addons: Vec<String>,
 }
 
 impl Confinement {
@@ -73,7 +75,10 @@ impl Confinement {
         let owner = operation.labels.get(LABEL_STACK);
         let is_allowed = |name: &str| is_branch && self.allowed.iter().any(|it| it == name);
         // A service is bound to an add-on by its network, and its URL or a part of that.
-        let is_binding = |suffix| name.strip_suffix(suffix).is_some_and(is_allowed);
+        let is_binding = |suffix| {
+            name.strip_suffix(suffix)
+                .is_some_and(|name| is_allowed(name) || self.addons.iter().any(|it| it == name))
+        };
         match operation.kind {
             Kind::Image if self.level == Level::Fork => Reference::parse(name).ok().is_none_or(|image| {
                 PUBLIC_REGISTRIES.contains(&image.domain())
@@ -129,6 +134,8 @@ mod tests {
             (Verb::Use, Kind::Secret, "db_password", "db", [true, false, false]),
             (Verb::Use, Kind::Secret, "db_internal", "db", [false; 3]),
             (Verb::Use, Kind::Network, "db_default", "db", [true, false, false]),
+            (Verb::Use, Kind::Secret, "own_url", "own", [true; 3]),
+            (Verb::Use, Kind::Secret, "own_internal", "own", [false; 3]),
             (Verb::Use, Kind::Network, "shop_default", "shop", [false; 3]),
             (Verb::Use, Kind::Volume, "app_data", "", [true; 3]),
             (Verb::Use, Kind::Volume, "apple_data", "", [false; 3]),
@@ -146,8 +153,13 @@ mod tests {
                 (!owner.is_empty()).then(|| (LABEL_STACK.to_owned(), owner.to_owned())).into_iter().collect();
             let allows = |level| {
                 let allowed = vec!["key".to_owned(), "db".to_owned(), "registry.test".to_owned()];
-                let confinement =
-                    Confinement { level, application: "app".into(), domain: String::new(), allowed };
+                let confinement = Confinement {
+                    level,
+                    application: "app".into(),
+                    domain: String::new(),
+                    allowed,
+                    addons: vec!["own".into()],
+                };
                 confinement.allows(&Operation::new(verb, kind, name, &labels))
             };
             assert_eq!([Level::Branch, Level::Fork, Level::Template].map(allows), expected, "{kind} {name}");

@@ -10,7 +10,7 @@ mod labels;
 mod status;
 
 pub use compare::{is_other_mode, is_unchanged};
-pub use labels::{give_containers, stored_dependencies, take_containers};
+pub use labels::{give_containers, stored_dependencies, take_containers, with_image_digest};
 pub use status::{ApplicationStatus, DeploymentStatus, Failure, Progress, Stage};
 
 use crate::snapshot::DataSnapshot;

@@ -35,6 +35,7 @@ pub mod constraint;
 pub mod footprint;
 pub mod git_repository;
 pub mod history;
+pub mod image_update;
 pub mod ingress_config;
 pub mod node_pool;
 pub mod node_rollout;

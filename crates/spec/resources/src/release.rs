@@ -5,6 +5,7 @@ use crate::snapshot::DataSnapshot;
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::fault::FaultSpec;
 use gantry_model::service::ServiceSpec;
+use gantry_model::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -30,6 +31,12 @@ pub struct Release {
     pub user: String,
     /// Origin of the release, such as a directory or a commit.
     pub source: String,
+    /// The commit, if the Git controller has deployed these specs.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit: String,
+    /// Whether the release returns to an earlier one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_rollback: bool,
     /// Service specs by key. They refer to networks, secrets and configs by name, because IDs change when
     /// those objects are recreated.
     pub services: BTreeMap<String, ServiceSpec>,
@@ -37,6 +44,10 @@ pub struct Release {
     pub dependencies: BTreeMap<String, Dependencies>,
     /// The keys of the services whose image was resolved from a tag.
     pub tracked_images: BTreeSet<String>,
+    /// When a redeployment first took each tracked image from its registry, by service key. A node's tag that
+    /// is older points to an outdated image.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub refreshed_at: BTreeMap<String, Time>,
     /// The faults that run with the release.
     pub faults: Vec<FaultSpec>,
     /// The application's data as it was before this release, if a snapshot was asked for.
@@ -45,6 +56,13 @@ pub struct Release {
     /// Omitted from responses. See `GET /gantry/applications/{name}/releases/{number}/files`.
     #[serde(skip_serializing_if = "ReleaseFiles::is_empty")]
     pub files: ReleaseFiles,
+}
+
+impl Release {
+    /// Returns the image reference of a service.
+    pub fn image(&self, key: &str) -> Option<&str> {
+        Some(&self.services.get(key)?.task_template.container_spec.as_ref()?.image)
+    }
 }
 
 /// The state of a release. It follows the release's deployment, and then any blue-green or canary updates.

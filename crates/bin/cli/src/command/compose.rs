@@ -32,6 +32,7 @@ mod single_container;
 pub mod stop;
 mod unsupported;
 pub mod up;
+mod updates;
 mod volumes;
 mod wait;
 mod watch;
@@ -41,8 +42,10 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::{Args, Subcommand};
-use gantry_compose::{Cause, Project, Request, UnusedResources};
+use gantry_compose::{Cause, Project, Request, Skip, UnusedResources};
+use gantry_deploy::local_host::LocalHost;
 use gantry_deploy::{containers, images, load, local_host, preview, project, provider, remote, resources};
+use gantry_resources::release::Release;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use unsupported::refuse;
@@ -123,6 +126,8 @@ pub enum Action {
     Watch(watch::Arguments),
     /// List the releases of an application
     Releases(releases::ListArgs),
+    /// Show whether the tags of the images point to new ones
+    Updates(updates::Arguments),
     /// Roll back to an earlier release
     Rollback(releases::RollbackArgs),
     /// Export an application with its images, or a container's filesystem, as an archive
@@ -377,7 +382,29 @@ impl Files {
 
     /// Returns the project name. No Compose file is required if the name is given explicitly.
     pub async fn name(self, context: &Context) -> Result<String> {
-        self.find(context).await.map(|(name, _)| name)
+        match self.clone().find(context).await {
+            Ok((name, _)) => Ok(name),
+            // The files of a Git application may need variables that only the cluster has.
+            Err(error) => self.deployed_release(context).await.map(|(name, _)| name).ok_or(error),
+        }
+    }
+
+    /// Returns the application's name and the release that runs, if that takes the place of the Compose
+    /// files: because it is from Git, or because there are no files.
+    async fn deployed_release(&self, context: &Context) -> Option<(String, Release)> {
+        let (skip, here) =
+            (Skip { environment: true, consistency: true, ..Skip::default() }, LocalHost::default());
+        let request =
+            Request { skip, ..self.clone().request(Vec::new()).ok().filter(|it| it.files.is_empty())? };
+        let loaded = gantry_compose::load(&request, &here);
+        let has_no_files = loaded.as_ref().is_err_and(|error| matches!(error.cause, Cause::NoFile(..)));
+        let of_dir = || {
+            request.name.clone().unwrap_or_else(|| gantry_deploy::source::name_of(Path::new(&request.dir)))
+        };
+        let name = loaded.map_or_else(|_| of_dir(), |it| it.project.name);
+        let all = gantry_deploy::releases::all(&name, context).await.ok()?;
+        let running = all.into_iter().rfind(|it| it.has_succeeded())?.spec;
+        (!running.commit.is_empty() || has_no_files).then_some((name, running))
     }
 
     /// Returns the project name, along with the project if its Compose files exist.
@@ -438,6 +465,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         Action::Restart(restart) => stop::restart(restart, files, context).await,
         Action::Scale(scale) => scale::run(scale, files, context).await,
         Action::Watch(watch) => watch::run(watch, files, context).await,
+        Action::Updates(arguments) => updates::run(arguments, files, context).await,
         Action::Releases(show) => releases::show(show, files, context).await,
         Action::Rollback(back) => releases::back(back, files, context).await,
         Action::Export(export) => package::export(export, files, context).await,

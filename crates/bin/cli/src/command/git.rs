@@ -7,10 +7,13 @@ use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
 use crate::{syntax, units};
 use clap::{Args, Subcommand};
+use gantry_compose::Variables;
 use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::resources::{InspectResource, RemoveResource};
 use gantry_model::operation_status::{OperationState, OperationType};
-use gantry_resources::git_repository::{EnvironmentState, GitRepository, GitStatus};
+use gantry_resources::git_repository::{
+    Environment, EnvironmentState, GitLog, GitRepository, GitStatus, PreviewData,
+};
 use gantry_resources::{RawResource, Resource, from_value};
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
@@ -25,16 +28,23 @@ pub enum Git {
     Add {
         /// Name of the application
         name: String,
-        /// The repository's HTTPS URL
+        /// The repository's HTTPS or SSH URL
         url: String,
         /// The settings.
         #[command(flatten)]
         settings: Box<Settings>,
     },
-    /// Print the end of the output of an application's running or last deployment
+    /// List the last deployments of an application
+    History {
+        /// The repository's name, or the application of a preview
+        application: String,
+    },
+    /// Print the end of the output of a deployment
     Logs {
         /// The repository's name, or the application of a preview
         application: String,
+        /// The deployment's number in `gantry git history` [default: the running or last one]
+        number: Option<u64>,
     },
     /// List the deployed branches and the previews
     #[command(visible_alias = "list")]
@@ -49,7 +59,7 @@ pub enum Git {
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Deploy the latest commit again, and retry failed previews
+    /// Deploy the latest commit again, even after a rollback, and retry failed previews
     Redeploy {
         /// Do not wait for the deployment
         #[arg(short, long)]
@@ -63,7 +73,7 @@ pub enum Git {
         /// The repository's name
         name: String,
     },
-    /// Change settings of a repository, and deploy its latest commit. An empty value removes a setting
+    /// Change settings of a repository, and apply them. An empty value removes a setting
     Update {
         /// The repository's name
         name: String,
@@ -76,7 +86,7 @@ pub enum Git {
         /// Run deployments with your permissions from now on
         #[arg(long)]
         take_over: bool,
-        /// The repository's HTTPS URL
+        /// The repository's HTTPS or SSH URL
         #[arg(long)]
         url: Option<String>,
         /// The settings to change.
@@ -92,8 +102,11 @@ pub struct Settings {
     #[arg(long, value_name = "URL")]
     api_url: Option<String>,
     /// The branch to deploy [default for a new repository: main]
-    #[arg(short, long)]
+    #[arg(short, long, group = "revision")]
     branch: Option<String>,
+    /// Deploy this commit instead of a branch
+    #[arg(long, value_name = "ID", group = "revision")]
+    commit: Option<String>,
     /// Memory limit of each build step, or -1 for none [default: half of the leader's memory]
     #[arg(long, value_name = "BYTES", allow_negative_numbers = true)]
     #[arg(value_parser = units::parse_bytes_or_unlimited)]
@@ -107,9 +120,18 @@ pub struct Settings {
     /// Set a variable for the Compose file, or for the container if there is no such file
     #[arg(short, long, value_name = "NAME=VALUE")]
     env: Vec<String>,
+    /// The SSH server's public key, as in known_hosts [default: the key of the first connection]
+    #[arg(long, value_name = "KEY")]
+    host_key: Option<String>,
+    /// Maximum size of a checkout [default for a new repository: 2g]
+    #[arg(long, value_name = "BYTES", value_parser = units::parse_bytes)]
+    max_size: Option<i64>,
     /// Interval between checks for new commits, or 0 to rely on webhooks [default for a new repository: 1m]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     poll: Option<u32>,
+    /// All add-ons in whose place each preview gets its own: NAME for an empty one, or NAME=copy
+    #[arg(long, value_name = "NAME[=copy],...", value_delimiter = ',')]
+    preview_addons: Option<Vec<String>>,
     /// All external secrets, external configs and add-ons that previews of branches may use, and the private
     /// registries that those of forks may use
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
@@ -129,6 +151,9 @@ pub struct Settings {
     /// Maximum number of previews [default for a new repository: 5]
     #[arg(long, value_name = "NUMBER")]
     preview_max: Option<usize>,
+    /// Set a secret variable for previews of branches, like --secret-env
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    preview_secret_env: Vec<String>,
     /// Remove a preview this long after its last deployment [default for a new repository: 72h]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     preview_ttl: Option<u32>,
@@ -138,6 +163,13 @@ pub struct Settings {
     /// Secret with registry credentials, in the format of Docker's config.json
     #[arg(long, value_name = "SECRET")]
     registry_secret: Option<String>,
+    /// Set a variable that reaches containers only as a secret. Without a value, it is taken from your
+    /// environment
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    secret_env: Vec<String>,
+    /// Deploy this tag instead of a branch. With * for digits and dots, deploy the highest version
+    #[arg(long, value_name = "PATTERN", group = "revision")]
+    tag: Option<String>,
     /// Secret with an access token for the repository
     #[arg(long, value_name = "SECRET")]
     token_secret: Option<String>,
@@ -155,7 +187,12 @@ impl Settings {
             }
         }
         set(&mut spec.api_url, self.api_url);
+        if self.branch.is_some() || self.tag.is_some() || self.commit.is_some() {
+            (spec.tag, spec.commit) = (self.tag.unwrap_or_default(), self.commit.unwrap_or_default());
+        }
         set(&mut spec.branch, self.branch);
+        set(&mut spec.host_key, self.host_key.as_deref().map(without_host));
+        set(&mut spec.max_size, self.max_size.map(i64::unsigned_abs));
         set(&mut spec.build_memory, self.build_memory);
         set(&mut spec.directory, self.directory);
         set(&mut spec.poll_seconds, self.poll);
@@ -163,7 +200,12 @@ impl Settings {
         set(&mut spec.registry_secret, self.registry_secret);
         set(&mut spec.token_secret, self.token_secret);
         set(&mut spec.webhook_secret, self.webhook_secret);
-        spec.variables.extend(syntax::strict_map("--env", &self.env)?);
+        set_variables(
+            (&mut spec.variables, &mut spec.secret_variables),
+            "--env",
+            &self.env,
+            &self.secret_env,
+        )?;
         let previews = &mut spec.previews;
         set(&mut previews.allow, self.preview_allow);
         previews.allow.retain(|name| !name.is_empty());
@@ -172,9 +214,47 @@ impl Settings {
         set(&mut previews.forks, self.preview_forks);
         set(&mut previews.max, self.preview_max);
         set(&mut previews.ttl_seconds, self.preview_ttl);
-        previews.variables.extend(syntax::strict_map("--preview-env", &self.preview_env)?);
-        Ok(())
+        let addons = self
+            .preview_addons
+            .map(|all| all.iter().filter(|it| !it.is_empty()).map(|it| preview_addon(it)).collect());
+        set(&mut previews.addons, addons.transpose()?);
+        let variables = (&mut previews.variables, &mut previews.secret_variables);
+        set_variables(variables, "--preview-env", &self.preview_env, &self.preview_secret_env)
     }
+}
+
+/// Returns the type and the key from a line of `known_hosts` or of a `.pub` file.
+fn without_host(line: &str) -> String {
+    let words = Vec::from_iter(line.split_whitespace());
+    words.windows(2).find(|pair| pair[1].starts_with("AAAA")).unwrap_or(&words).join(" ")
+}
+
+fn preview_addon(text: &str) -> Result<(String, PreviewData)> {
+    let (name, data) = text.split_once('=').unwrap_or((text, "empty"));
+    let invalid = |_| Error::invalid(format!("--preview-addons {text}: expected NAME or NAME=copy"));
+    Ok((name.to_owned(), from_value(&data.into()).map_err(invalid)?))
+}
+
+/// Sets plain and secret variables. A variable that was plain can become secret, but not the reverse by
+/// accident.
+fn set_variables(
+    (plain, secret): (&mut Variables, &mut Variables),
+    flag: &str,
+    new_plain: &[String],
+    new_secret: &[String],
+) -> Result<()> {
+    plain.extend(syntax::strict_map(flag, new_plain)?);
+    for text in new_secret {
+        let (name, value) =
+            text.split_once('=').map_or((text.as_str(), None), |(name, it)| (name, Some(it.to_owned())));
+        let value = value.or_else(|| std::env::var(name).ok()).filter(|it| !it.is_empty());
+        let missing = || {
+            Error::invalid(format!("the secret variable {name} needs a value, or one in your environment"))
+        };
+        secret.insert(name.to_owned(), value.ok_or_else(missing)?);
+        plain.remove(name);
+    }
+    Ok(())
 }
 
 fn seconds(text: &str) -> Result<u32> {
@@ -196,13 +276,15 @@ impl Git {
                 let mut spec = GitRepository { url, ..GitRepository::default() };
                 settings.clone().apply(&mut spec)?;
                 resource::put(&name, &spec, context).await?;
-                if settings.detach { Ok(()) } else { wait(&name, context).await }
+                if settings.detach { Ok(()) } else { wait(&name, 0, context).await }
             }
             Self::Update { name, env_rm, preview_env_rm, take_over, url, settings } => {
                 let change = |spec: &mut GitRepository| {
                     url.iter().for_each(|url| spec.url.clone_from(url));
                     spec.variables.retain(|name, _| !env_rm.contains(name));
+                    spec.secret_variables.retain(|name, _| !env_rm.contains(name));
                     spec.previews.variables.retain(|name, _| !preview_env_rm.contains(name));
+                    spec.previews.secret_variables.retain(|name, _| !preview_env_rm.contains(name));
                     if take_over {
                         spec.user.clear();
                     }
@@ -210,22 +292,51 @@ impl Git {
                 };
                 update(&name, change, settings.detach, context).await
             }
-            Self::Logs { application } => {
-                let repositories = context.client.resources(GitRepository::KIND, &[]).await?;
-                let mut all = repositories.iter().flat_map(|it| status(it).environments);
-                let found = all.find(|it| it.application == application).ok_or_else(|| {
-                    Error::invalid(format!(
-                        "application {application} is not deployed from Git. See `gantry git ls`"
-                    ))
-                })?;
-                table::out(&printable(&found.log));
+            Self::History { application } => {
+                let columns = [
+                    ("NUMBER", "Number"),
+                    ("COMMIT", "Commit"),
+                    ("STATE", "State"),
+                    ("STARTED", "StartedAt"),
+                ];
+                let mut rows = List::new(&columns, "Number");
+                for it in find(&application, context).await?.1.history.iter().rev() {
+                    rows.push([
+                        ("Number", it.number.to_string()),
+                        ("Commit", units::short_id(&it.commit)),
+                        ("State", it.state.as_str().to_owned()),
+                        (
+                            "StartedAt",
+                            units::ago(Timestamp::now(), it.started_at.map(|time| time.timestamp())),
+                        ),
+                    ]);
+                }
+                rows.print(&ListOptions { format: None, quiet: false })
+            }
+            Self::Logs { application, number } => {
+                let (repository, found) = find(&application, context).await?;
+                match found.history.iter().rfind(|it| number.is_none_or(|number| it.number == number)) {
+                    Some(deployment) => table::out(&log(&repository, deployment.number, context).await?),
+                    None if number.is_none() => {}
+                    None => {
+                        return Err(Error::invalid(format!(
+                            "no such deployment. See `gantry git history {application}`"
+                        )));
+                    }
+                }
                 Ok(())
             }
             Self::Ls { all, format, quiet } => {
                 let repositories = context.client.resources(GitRepository::KIND, &[]).await?;
                 rows(&repositories, all).print(&ListOptions { format: format.as_deref(), quiet })
             }
-            Self::Redeploy { detach, name } => update(&name, |_| Ok(()), detach, context).await,
+            Self::Redeploy { detach, name } => {
+                let force = |spec: &mut GitRepository| {
+                    spec.force_update = spec.force_update.wrapping_add(1);
+                    Ok(())
+                };
+                update(&name, force, detach, context).await
+            }
             Self::Rm { name } => remove(name, context).await,
         }
     }
@@ -237,6 +348,25 @@ async fn inspect(name: &str, context: &Context) -> Result<RawResource> {
 
 fn status(stored: &RawResource) -> GitStatus {
     from_value(&stored.status).unwrap_or_default()
+}
+
+/// Returns the name of the repository that deploys an application, and its environment.
+async fn find(application: &str, context: &Context) -> Result<(String, Environment)> {
+    let repositories = context.client.resources(GitRepository::KIND, &[]).await?;
+    let found = repositories.into_iter().find_map(|repository| {
+        let environment =
+            status(&repository).environments.into_iter().find(|it| it.application == application)?;
+        Some((repository.metadata.name, environment))
+    });
+    found.ok_or_else(|| {
+        Error::invalid(format!("application {application} is not deployed from Git. See `gantry git ls`"))
+    })
+}
+
+/// Returns the output of a deployment, which has none in its first seconds.
+async fn log(repository: &str, number: u64, context: &Context) -> Result<String> {
+    let found = resource::get::<GitLog>(&GitLog::name(repository, number), context).await?;
+    Ok(found.map(|(it, ())| printable(&it.text)).unwrap_or_default())
 }
 
 /// Removes terminal control sequences from the output of a repository's build.
@@ -251,27 +381,29 @@ async fn update(
     detach: bool,
     context: &Context,
 ) -> Result<()> {
-    let change = |mut spec: GitRepository| {
-        // Deploy even if the settings are the same, so that the result is not an old one.
-        spec.force_update = spec.force_update.wrapping_add(1);
-        change(&mut spec).map(|()| spec)
-    };
-    resource::update(name, change, context).await?;
-    if detach { Ok(()) } else { wait(name, context).await }
+    let earlier = status(&inspect(name, context).await?).deployments;
+    resource::update(name, |mut spec| change(&mut spec).map(|()| spec), context).await?;
+    if detach { Ok(()) } else { wait(name, earlier, context).await }
 }
 
-/// Waits until the branch has been deployed with the current settings, and prints the output.
-async fn wait(name: &str, context: &Context) -> Result<()> {
+/// Waits until production has the current settings. Prints the output of its deployment, if the number of
+/// that is higher than `earlier`.
+async fn wait(name: &str, earlier: u64, context: &Context) -> Result<()> {
     eprintln!("Waiting for the deployment of {name}. It continues if you press Ctrl-C.");
     let last = operation::wait_while_running(OperationType::GitDeployment, name, context).await?;
-    let branch =
-        status(&inspect(name, context).await?).environments.into_iter().find(|it| it.application == name);
-    let (log, message) = (printable(&branch.unwrap_or_default().log), last.message);
+    let all = status(&inspect(name, context).await?).environments;
+    let production = all.into_iter().find(|it| it.application == name).unwrap_or_default();
+    let log = match production.history.last().filter(|it| it.number > earlier) {
+        Some(deployment) => log(name, deployment.number, context).await?,
+        None => String::new(),
+    };
+    let message = last.message;
     match last.state {
         OperationState::Succeeded => table::out(&log),
         OperationState::Blocked => {
             return Err(Error::Stream(format!(
-                "{message}\nGantry keeps trying. To change the settings, run `gantry git update`"
+                "{message}\nGantry keeps trying. To try now, run `gantry git redeploy {name}`. To change the settings, \
+                 run `gantry git update`"
             )));
         }
         _ => {
@@ -280,6 +412,12 @@ async fn wait(name: &str, context: &Context) -> Result<()> {
                 "{message} as {name}. Push a fix, or run `gantry git redeploy {name}`"
             )));
         }
+    }
+    if production.is_rolled_back() {
+        let commit = units::short_id(&production.commit);
+        context.warn(format!(
+            "{name} stays rolled back. To deploy commit {commit} again, run `gantry git redeploy {name}`"
+        ));
     }
     Ok(())
 }
@@ -322,9 +460,15 @@ fn rows(repositories: &[RawResource], all: bool) -> List {
             let is_branch = it.application == repository.metadata.name;
             rows.push([
                 ("Application", it.application.clone()),
-                ("Ref", it.reference.trim_start_matches("refs/").trim_start_matches("heads/").to_owned()),
+                (
+                    "Ref",
+                    it.reference.strip_prefix("refs/").map_or_else(
+                        || units::short_id(&it.reference),
+                        |it| it.trim_start_matches("heads/").to_owned(),
+                    ),
+                ),
                 ("Commit", units::short_id(&it.commit)),
-                ("State", format!("{:?}", it.state).to_lowercase()),
+                ("State", it.state.as_str().to_owned()),
                 ("DeployedCommit", units::short_id(&it.deployed_commit)),
                 ("UpdatedAt", units::ago(Timestamp::now(), it.updated_at.map(|time| time.timestamp()))),
                 ("Error", if is_branch { status.error.replace('\n', "; ") } else { String::new() }),

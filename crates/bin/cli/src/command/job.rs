@@ -7,7 +7,7 @@ mod inspect;
 mod list;
 mod logs;
 mod next;
-mod run;
+pub mod run;
 mod settings;
 mod update;
 

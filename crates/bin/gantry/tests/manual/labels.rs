@@ -52,7 +52,8 @@ an invalid value for one of them produces a warning and disables the route. Sett
 turns the service into a job.
 
 At the top level of a file, `x-gantry` takes [`backup`](../guides/backup-restore.md#back-up-an-application), which applies
-to every service that has data, and [`snapshot`](../guides/rollback-with-data.md).
+to every service that has data, [`snapshot`](../guides/rollback-with-data.md), and
+[`image-updates`](../guides/image-updates.md).
 ";
 
 /// The keys whose values are maps with arbitrary keys.

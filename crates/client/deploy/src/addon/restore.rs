@@ -1,7 +1,8 @@
 //! Restores the backups of an add-on into a new add-on, or in place of an add-on's data.
 
 use super::{
-    Deployment, Update, await_plan, deploy, describe_new, inspect, print_binding, take_first_backups, update,
+    Deployment, Update, await_plan, deploy, describe_new, inspect, print_binding, take_first_backups,
+    template, update,
 };
 use crate::client::segment;
 use crate::context::Context;
@@ -12,7 +13,8 @@ use gantry_endpoints::plans::{ControlPlan, RestoreBackup};
 use gantry_model::member::RecoverablePeriod;
 use gantry_model::operation_status::OperationState;
 use gantry_model::plan::PlanCommand;
-use gantry_resources::addon::{Addon, BACKUP, secret_name};
+use gantry_resources::addon::{Addon, BACKUP, HA, secret_name};
+use gantry_resources::git_repository::PreviewData;
 use gantry_resources::removal::VolumePolicy;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -105,6 +107,24 @@ pub async fn copy(
     }
     print_binding(&copy, context);
     Ok(())
+}
+
+/// Creates the add-on `name` like `source`, but as a single server without backups.
+pub(crate) async fn for_preview(
+    source: &str,
+    name: &str,
+    data: PreviewData,
+    context: &Context,
+) -> Result<()> {
+    let original = inspect(source, context).await?;
+    let parameters = template::describe(&original.template)?.parameters.into_iter();
+    let unwanted = parameters.filter(|it| [HA, BACKUP].contains(&it.name.as_str()) || it.requires == HA);
+    let given = Variables::from_iter(unwanted.map(|it| (it.name, "false".to_owned())));
+    if data == PreviewData::Copy {
+        return copy(source, name, None, &given, context).await;
+    }
+    let empty = describe_new(&original.template, name, "", &given, &original.parameters, context).await?;
+    deploy(&empty, Deployment::default(), context).await
 }
 
 /// Gives the add-on `name` the data of `source` at `time`. It runs until that data is ready, and its previous

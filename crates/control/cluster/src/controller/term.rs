@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::manager::Manager;
 use gantry_model::id::NodeId;
 use gantry_planner::history::AlertReport;
-use gantry_planner::{Ids, State};
+use gantry_planner::{Change, Ids, State};
 use jiff::SignedDuration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +35,16 @@ impl Term {
     /// Returns the current state.
     pub fn state(&self) -> Arc<State> {
         self.manager.store.read()
+    }
+
+    /// Writes one batch, for a controller's task that has results while it runs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store rejects the batch, or the term has ended.
+    pub async fn write(&self, changes: Vec<Change>) -> Result<()> {
+        self.manager.store.propose(changes).await?;
+        Ok(())
     }
 
     /// Returns a randomly seeded ID generator for one plan.

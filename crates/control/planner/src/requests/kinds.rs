@@ -24,8 +24,9 @@ use gantry_resources::backup_history::BackupHistory;
 use gantry_resources::catalog::Catalog;
 use gantry_resources::certificate::Certificate;
 use gantry_resources::channel::Channel;
-use gantry_resources::git_repository::GitRepository;
+use gantry_resources::git_repository::{GitLog, GitRepository};
 use gantry_resources::history::HistoryPage;
+use gantry_resources::image_update::ImageUpdate;
 use gantry_resources::node_pool::NodePool;
 use gantry_resources::node_rollout::NodeRollout;
 use gantry_resources::rebalance::Rebalance;
@@ -53,8 +54,10 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Channel>(),
     Kind::new::<ClusterVolume>(),
     Kind::new::<FaultPolicy>(),
+    Kind::new::<GitLog>(),
     Kind::new::<GitRepository>(),
     Kind::new::<HistoryPage>(),
+    Kind::new::<ImageUpdate>(),
     Kind::new::<IngressConfig>(),
     Kind::new::<Window>(),
     Kind::new::<NodePool>(),
@@ -126,6 +129,10 @@ impl Admission for DisasterRecovery {
 }
 
 impl Admission for Catalog {}
+
+impl Admission for GitLog {
+    const IS_MANAGED: bool = true;
+}
 
 impl Admission for GitRepository {}
 
@@ -216,6 +223,10 @@ impl Admission for Application {
         names.sort();
         names
     }
+}
+
+impl Admission for ImageUpdate {
+    const IS_MANAGED: bool = true;
 }
 
 impl Admission for Release {

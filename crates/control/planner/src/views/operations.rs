@@ -155,7 +155,10 @@ fn git_deployment(Typed { metadata, spec, status, .. }: Typed<'_, GitRepository>
     let is_current = status.observed_spec == spec.digest();
     let branch = status.environments.iter().find(|it| is_current && it.application == metadata.name);
     let (state, message) = match branch.map(|it| (it.state, it.short_commit())) {
-        Some((EnvironmentState::Deployed, _)) => (OperationState::Succeeded, String::new()),
+        Some((
+            EnvironmentState::Deployed | EnvironmentState::Unchanged | EnvironmentState::RolledBack,
+            _,
+        )) => (OperationState::Succeeded, String::new()),
         Some((EnvironmentState::Failed, commit)) => {
             (OperationState::Failed, format!("failed to deploy commit {commit}"))
         }

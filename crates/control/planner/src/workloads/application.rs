@@ -6,6 +6,7 @@
 pub mod data;
 mod deployer;
 pub mod faults;
+pub mod image_updates;
 pub mod objects;
 pub mod operations;
 pub mod order;
@@ -67,6 +68,8 @@ pub struct Submission {
     pub spec: Application,
     /// The release to record. Its number is assigned when it is stored.
     pub release: Option<Release>,
+    /// What becomes of the checks for new images.
+    pub image_updates: image_updates::Setting,
     /// Where the deployment came from. The origin determines which node must run the services that have bind
     /// mounts.
     pub origin: pin::Origin,
@@ -148,6 +151,7 @@ pub fn submit(
         changes.extend(change);
     }
     changes.extend(removal::spare(state, &submission.objects));
+    changes.extend(image_updates::record(state, submission, &mut ids));
     let release = submission
         .release
         .as_ref()

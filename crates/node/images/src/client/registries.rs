@@ -100,6 +100,11 @@ impl Registries {
         Endpoint { host: host.to_owned(), security }
     }
 
+    /// Returns whether pulls from `domain` try a mirror first.
+    pub fn has_mirror(&self, domain: &str) -> bool {
+        !self.before(domain).is_empty()
+    }
+
     /// Returns the mirrors to try before the registry for `domain`.
     pub(crate) fn before(&self, domain: &str) -> Vec<Endpoint> {
         let mirrors = self.mirrors.iter().filter(|_| domain == DEFAULT_DOMAIN);

@@ -16,7 +16,7 @@ use gantry_planner::State;
 use gantry_planner::kinds::{self, KINDS, Kind, PutMode};
 use gantry_rbac::{Operation, Verb};
 use gantry_resources::channel::Channel;
-use gantry_resources::git_repository::GitRepository;
+use gantry_resources::git_repository::{GitLog, GitRepository};
 use gantry_resources::ingress_config::redact_middlewares;
 use gantry_resources::release::Release;
 use gantry_resources::silence::Silence;
@@ -63,9 +63,16 @@ fn redacted(principal: &Principal, kind: &Kind, resource: &RawResource) -> RawRe
     if kind.name == IngressConfig::KIND && !principal.may(&Operation::on_all(Verb::Update, kind.rbac)) {
         redact_middlewares(&mut resource.spec);
     }
-    if kind.name == GitRepository::KIND && !sees_logs(principal, &resource.metadata) {
+    if kind.name == GitLog::KIND && !sees_logs(principal, &resource.metadata) {
+        resource = resource.with_spec(&GitLog { text: "You may not read the logs.\n".to_owned() });
+    }
+    // The digests would allow guessing the contents of the repository's secrets.
+    if kind.name == GitRepository::KIND {
         let environments = resource.status.get_mut("Environments").and_then(|it| it.as_array_mut());
-        environments.into_iter().flatten().for_each(|it| it["Log"] = "You may not read the logs.\n".into());
+        environments
+            .into_iter()
+            .flatten()
+            .for_each(|it| drop(it.as_object_mut().map(|it| it.remove("Inputs"))));
     }
     // Whoever may read a channel need not be allowed to see all of its events.
     if let Some(status) = resource.status.as_object_mut().filter(|_| kind.name == Channel::KIND) {

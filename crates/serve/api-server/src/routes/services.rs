@@ -4,6 +4,7 @@ mod conflicts;
 pub(super) mod deploy;
 mod dry_run;
 mod extensions;
+pub(super) mod image_updates;
 mod objects;
 mod one_off;
 pub(super) mod operations;

@@ -13,10 +13,12 @@ use gantry_model::service::{
 };
 use gantry_rbac::confinement::{Confinement, Level};
 use gantry_rbac::{Kind, Operation, Verb};
+use gantry_resources::application::api::DeployRequest;
 
 /// The labels after `gantry.` that any confined service may have. One that ends in a dot is a prefix.
 const LABELS: &str = "http.host http.port http.strip http.sticky http.tls http.scheme http.limit http.max-body \
-    http.wait-timeout job.schedule lifecycle stateful stateful. team confined";
+    http.compress http.wait-timeout job.schedule job.zone job.manual job.overlap job.missed \
+    lifecycle stateful stateful. team confined";
 /// Those that a branch may have too.
 const BRANCH_LABELS: &str = "http. scale scale. function function. job. singleton affinity anti-affinity plan. handover \
     handover. metrics. alert. pin shared-volumes class size cache keep fault.exempt";
@@ -94,10 +96,13 @@ pub(super) fn check_data(principal: &Principal, kind: Kind, spec: &DataSpec) -> 
 /// # Errors
 ///
 /// Returns 403 if the principal is confined to another application, or is confined and there are faults.
-pub fn check_deployment(principal: &Principal, name: &str, has_faults: bool) -> Result<(), ApiError> {
+pub fn check_deployment(principal: &Principal, name: &str, request: &DeployRequest) -> Result<(), ApiError> {
     match &principal.confinement {
         Some(it) if it.application != name => Err(refuse(it, &format!("the application {name}"), "")),
-        Some(it) if has_faults => Err(refuse(it, "faults", "")),
+        Some(it) if !request.faults.is_empty() => Err(refuse(it, "faults", "")),
+        Some(it) if request.image_updates.as_ref().is_some_and(|it| !it.window.is_empty()) => {
+            Err(refuse(it, "a window for image updates", ""))
+        }
         _ => Ok(()),
     }
 }
@@ -295,6 +300,7 @@ mod tests {
                 application: "app".into(),
                 domain: "pr.test".into(),
                 allowed: Vec::new(),
+                addons: Vec::new(),
             };
             forbidden(&confinement, &spec).is_empty()
         })

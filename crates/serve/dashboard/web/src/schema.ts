@@ -67,10 +67,14 @@ export const PATHS = {
   InspectClusterVolumeResource: "/gantry/resources/cluster-volume/{name}",
   ListFaultResources: "/gantry/resources/fault",
   InspectFaultResource: "/gantry/resources/fault/{name}",
+  ListGitLogResources: "/gantry/resources/git-log",
+  InspectGitLogResource: "/gantry/resources/git-log/{name}",
   ListGitRepositoryResources: "/gantry/resources/git-repository",
   InspectGitRepositoryResource: "/gantry/resources/git-repository/{name}",
   ListHistoryPageResources: "/gantry/resources/history-page",
   InspectHistoryPageResource: "/gantry/resources/history-page/{name}",
+  ListImageUpdateResources: "/gantry/resources/image-update",
+  InspectImageUpdateResource: "/gantry/resources/image-update/{name}",
   ListIngressConfigResources: "/gantry/resources/ingress-config",
   InspectIngressConfigResource: "/gantry/resources/ingress-config/{name}",
   ListMaintenanceWindowResources: "/gantry/resources/maintenance-window",
@@ -191,10 +195,14 @@ export interface Operations {
   InspectClusterVolumeResource: { parameters: { name: string; }; response: ClusterVolumeResource };
   ListFaultResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<FaultResource> };
   InspectFaultResource: { parameters: { name: string; }; response: FaultResource };
+  ListGitLogResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<GitLogResource> };
+  InspectGitLogResource: { parameters: { name: string; }; response: GitLogResource };
   ListGitRepositoryResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<GitRepositoryResource> };
   InspectGitRepositoryResource: { parameters: { name: string; }; response: GitRepositoryResource };
   ListHistoryPageResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<HistoryPageResource> };
   InspectHistoryPageResource: { parameters: { name: string; }; response: HistoryPageResource };
+  ListImageUpdateResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ImageUpdateResource> };
+  InspectImageUpdateResource: { parameters: { name: string; }; response: ImageUpdateResource };
   ListIngressConfigResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<IngressConfigResource> };
   InspectIngressConfigResource: { parameters: { name: string; }; response: IngressConfigResource };
   ListMaintenanceWindowResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<MaintenanceWindowResource> };
@@ -300,6 +308,7 @@ export type ChannelResource = { Kind: "channel"; Metadata: Metadata; Spec: Chann
 export type ChannelStatus = { Attempts: number; Dropped: number; FailingSince: string | null; LastDelivery: Delivery | null; NextAttemptAt: string | null; Queue?: Array<TimelineEvent>; QueuedAt: string | null; };
 export type ChannelTypeInput = "discord" | "email" | "heartbeat" | "ntfy" | "slack" | "telegram" | "webhook";
 export type Charts = { CPU: Array<number>; Memory: Array<number>; Processes: Array<number>; Read: Array<number>; Received: Array<number>; Sent: Array<number>; Size?: Array<number>; Times: Array<number>; Written: Array<number>; };
+export type CheckedImage = { Available: string; Current: string; Error: string; Tag: string; WasDeployed: boolean; };
 export type ClusterSummary = { CompleteServices: number; Nodes: number; ReadyNodes: number; Services: number; StoppedServices: number; };
 export type ClusterVolumeInput = { Driver?: string; DriverOpts?: Record<string, string>; Spec?: ClusterVolumeSpecInput; };
 export type ClusterVolumeResource = { Kind: "cluster-volume"; Metadata: Metadata; Spec: ClusterVolumeInput; Status: ClusterVolumeStatus | null; };
@@ -371,12 +380,17 @@ export type GcEntry = { Decision: GcDecision; ID: string; Kind: string; LastUsed
 export type GcReport = { DiskSize: number; DiskUsed: number; Enabled: boolean; Entries: Array<GcEntry>; High: number; Low: number; };
 export type GenericResource = { DiscreteResourceSpec?: DiscreteResource | null; NamedResourceSpec?: NamedResource | null; };
 export type GenericResourceInput = { DiscreteResourceSpec?: DiscreteResourceInput | null; NamedResourceSpec?: NamedResourceInput | null; };
-export type GitEnvironment = { Application: string; Commit: string; DeployedCommit: string; IsReported: boolean; Log: string; Ref: string; State: GitEnvironmentState; UpdatedAt: string | null; };
-export type GitEnvironmentState = "pending" | "deploying" | "deployed" | "failed" | "inactive";
+export type GitDeployment = { Commit: string; Number: number; StartedAt: string | null; State: GitEnvironmentState; };
+export type GitEnvironment = { Addons: Record<string, GitPreviewAddon>; Application: string; Commit: string; DeployedCommit: string; History: Array<GitDeployment>; Inputs: Array<string>; InputsRelease: number; IsReported: boolean; ObservedRollback: number; Ref: string; RolledBackFrom: string; Sources: Array<string>; State: GitEnvironmentState; UpdatedAt: string | null; };
+export type GitEnvironmentState = "pending" | "deploying" | "deployed" | "unchanged" | "rolled-back" | "failed" | "inactive";
+export type GitLogInput = { Text?: string; };
+export type GitLogResource = { Kind: "git-log"; Metadata: Metadata; Spec: GitLogInput; Status: null; };
+export type GitPreviewAddon = { IsCopy: boolean; IsReady: boolean; Name: string; };
+export type GitPreviewDataInput = "empty" | "copy";
 export type GitProviderInput = "github" | "gitlab" | "gitea";
-export type GitRepositoryInput = { APIURL?: string; Branch?: string; BuildMemory?: number; Directory?: string; ForceUpdate?: number; PollSeconds?: number; Previews?: PreviewsInput; Provider?: GitProviderInput | null; RegistrySecret?: string; TokenSecret?: string; URL?: string; User?: string; UserCreatedAt?: string | null; Variables?: Record<string, string>; WebhookSecret?: string; };
+export type GitRepositoryInput = { APIURL?: string; Branch?: string; BuildMemory?: number; Commit?: string; DeployKey?: string; Directory?: string; ForceUpdate?: number; HostKey?: string; MaxSize?: number; PollSeconds?: number; Previews?: PreviewsInput; PrivateKey?: string; Provider?: GitProviderInput | null; RegistrySecret?: string; SecretVariables?: Record<string, string>; SecretVersion?: number; Tag?: string; TokenSecret?: string; URL?: string; User?: string; UserCreatedAt?: string | null; Variables?: Record<string, string>; WebhookSecret?: string; };
 export type GitRepositoryResource = { Kind: "git-repository"; Metadata: Metadata; Spec: GitRepositoryInput; Status: GitStatus | null; };
-export type GitStatus = { Environments: Array<GitEnvironment>; Error: string; ObservedBranches: string; ObservedSpec: string; Webhooks: number; };
+export type GitStatus = { Deployments: number; Environments: Array<GitEnvironment>; Error: string; FailingSince: string | null; KnownHosts: string; ObservedBranches: string; ObservedForceUpdate: number; ObservedPreviews: string; ObservedProduction: string; ObservedSpec: string; Webhooks: number; };
 export type Grant = string;
 export type GroupView = { Claims: Array<string>; CreatedAt?: string | null; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type Handover = { Sockets?: Array<ListeningSocket>; State?: Transfer | null; };
@@ -397,6 +411,9 @@ export type HostOptionsInput = { APISockets?: Array<string>; Annotations?: Recor
 export type HttpsRedirectInput = "off" | "temporary" | "permanent";
 export type ImageOptions = { Subpath?: string; };
 export type ImageOptionsInput = { Subpath?: string; };
+export type ImageUpdateInput = { DurationSeconds?: number; Snapshot?: boolean; Window?: string; Zone?: string; };
+export type ImageUpdateResource = { Kind: "image-update"; Metadata: Metadata; Spec: ImageUpdateInput; Status: ImageUpdateStatus | null; };
+export type ImageUpdateStatus = { AttemptedAt: string | null; CheckedAt: string | null; Error: string; Images: Record<string, CheckedImage>; Release: number; };
 export type IngressConfigInput = { Constraints?: Array<string>; ExposedByDefault?: boolean; HTTP?: EntryPointConfigInput; HTTPS?: EntryPointConfigInput; HTTPSRedirect?: HttpsRedirectInput; Middlewares?: Record<string, Record<string, string>>; ServersTransports?: Record<string, ServersTransportInput>; };
 export type IngressConfigResource = { Kind: "ingress-config"; Metadata: Metadata; Spec: IngressConfigInput; Status: null; };
 export type IngressRoute = { CertificateUntil?: number | null; Port: number; Route: string; Service: string; StartPeriodLeft?: number | null; Tasks: number; Trouble: string; URLs: Array<string>; };
@@ -407,7 +424,7 @@ export type Job = { ID: string; Last: Run | null; Name: string; Next: string | n
 export type JobDependency = { Job: string; On: Condition; };
 export type JobProblem = { Detail: string; Kind: JobProblemKind; };
 export type JobProblemKind = "failing" | "stuck" | "late";
-export type JobSpec = { After: Array<JobDependency>; Backoff: string; Deadline: string; EachNode: boolean; Failover: boolean; Keep: number; KeepFor: string; Missed: Missed; Overlap: Overlap; Parallel: number; Priority: number; Resident: ResidentTrigger | null; Retries: number; Schedule: string; Shards: Array<Shard>; Singleton: boolean; Timeout: string; Webhook: string; Zone: string; };
+export type JobSpec = { After: Array<JobDependency>; Backoff: string; Deadline: string; EachNode: boolean; Failover: boolean; Keep: number; KeepFor: string; Manual: boolean; Missed: Missed; Overlap: Overlap; Parallel: number; Priority: number; Resident: ResidentTrigger | null; Retries: number; Schedule: string; Shards: Array<Shard>; Singleton: boolean; Timeout: string; Webhook: string; Zone: string; };
 export type JobState = "idle" | "waiting" | "running" | "paused" | "stopped";
 export type JobStep = { Command?: Array<string>; Image?: string; MountsVolumes?: boolean; Retries?: number; TimeoutMillis?: number; };
 export type KeptObject = { Object: ObjectName; User: string | null; };
@@ -435,7 +452,7 @@ export type MemberView = { Address: string | null; Message: string; Name: string
 export type Metadata = { CreatedAt?: string | null; DeletedAt?: string | null; Finalizers?: Array<string>; ID: string; Labels?: Record<string, string>; Name: string; Owner?: ResourceKey | null; UpdatedAt?: string | null; Version: Version; };
 export type MigrationPhase = "switching" | "switched" | "returning" | "finishing" | "finished";
 export type MigrationStatus = { Containers: number; DataRoot: string; Phase: MigrationPhase; Services: number; Since: string; Volumes: number; };
-export type Missed = "all" | "last" | "drop";
+export type Missed = "all" | "last" | "once" | "drop";
 export type Mount = { BindOptions?: BindOptions | null; Consistency?: string; ImageOptions?: ImageOptions | null; ReadOnly?: boolean; Source?: string; Target: string; TmpfsOptions?: TmpfsOptions | null; Type: string; VolumeOptions?: VolumeOptions | null; };
 export type MountInput = { BindOptions?: BindOptionsInput | null; Consistency?: string; ImageOptions?: ImageOptionsInput | null; ReadOnly?: boolean; Source?: string; Target?: string; TmpfsOptions?: TmpfsOptionsInput | null; Type?: string; VolumeOptions?: VolumeOptionsInput | null; };
 export type MountVolumeInput = { FsType?: string; MountFlags?: Array<string>; };
@@ -476,7 +493,7 @@ export type OperationType = "ca-rotation" | "deployment" | "git-deployment" | "n
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
 export type OriginStateInput = "new" | "active" | "replaced" | "recovered";
 export type OverallStatus = "ok" | "warning" | "critical" | "unknown";
-export type Overlap = "allow" | "skip" | "queue" | "replace";
+export type Overlap = "allow" | "skip" | "queue" | "queue-one" | "replace";
 export type PendingNode = { Error: string; Snapshot: NodeSnapshot | null; };
 export type PersistentVolumeInput = { Filesystem?: string; SizeBytes?: number; };
 export type Placement = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatform>; Preferences?: Array<PlacementPreference>; };
@@ -493,7 +510,7 @@ export type PortConfig = { GantryHostIP?: string | ""; GantryLastPort?: number |
 export type PortConfigInput = { GantryHostIP?: string | ""; GantryLastPort?: number | null; Name?: string; Protocol?: TransportInput; PublishMode?: PublishModeInput; PublishedPort?: number; TargetPort?: number; };
 export type PortInput = string;
 export type PortMovesInput = { Acquire?: Record<string, Array<PortConfigInput>>; Ports?: Array<PortConfigInput>; Release?: Record<string, Array<PortConfigInput>>; };
-export type PreviewsInput = { Allow?: Array<string>; Branches?: string; Domain?: string; Forks?: boolean; Max?: number; TTLSeconds?: number; Variables?: Record<string, string>; };
+export type PreviewsInput = { Addons?: Record<string, GitPreviewDataInput>; Allow?: Array<string>; Branches?: string; Domain?: string; Forks?: boolean; Max?: number; SecretVariables?: Record<string, string>; SecretVersion?: number; TTLSeconds?: number; Variables?: Record<string, string>; };
 export type Priority = "high" | "normal" | "low";
 export type PriorityInput = "high" | "normal" | "low";
 export type Privileges = { AppArmor?: AppArmor | null; CredentialSpec?: CredentialSpec | null; NoNewPrivileges: boolean; SELinuxContext?: SelinuxContext | null; Seccomp?: SeccompFilter | null; };
@@ -531,7 +548,7 @@ export type RegistryInfo = { Address: string | null; Blobs: number; Directory: s
 export type ReleaseData = { Error: string; Release: number; SnapshotID: string; TakenAt: string; };
 export type ReleaseFiles = { BuildLog: string; Compose: ComposeFile | null; };
 export type ReleaseFilesInput = { BuildLog?: string; Compose?: ComposeFileInput | null; };
-export type ReleaseInput = { Dependencies?: Record<string, Record<string, DependencyInput>>; Faults?: Array<FaultSpecInput>; Files?: ReleaseFilesInput; Number?: number; Services?: Record<string, ServiceSpecInput>; Snapshot?: DataSnapshotInput | null; Source?: string; TrackedImages?: Array<string>; User?: string; };
+export type ReleaseInput = { Commit?: string; Dependencies?: Record<string, Record<string, DependencyInput>>; Faults?: Array<FaultSpecInput>; Files?: ReleaseFilesInput; IsRollback?: boolean; Number?: number; RefreshedAt?: Record<string, string>; Services?: Record<string, ServiceSpecInput>; Snapshot?: DataSnapshotInput | null; Source?: string; TrackedImages?: Array<string>; User?: string; };
 export type ReleaseResource = { Kind: "release"; Metadata: Metadata; Spec: ReleaseInput; Status: ReleaseStatus | null; };
 export type ReleaseState = "running" | "staged" | "succeeded" | "failed" | "canceled" | "aborted";
 export type ReleaseStatus = { Reason: string; StagedServices: Array<string>; State: ReleaseState; };

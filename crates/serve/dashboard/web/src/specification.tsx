@@ -83,7 +83,7 @@ export async function releases(application: string, signal?: AbortSignal): Promi
   const label = [`com.docker.stack.namespace=${application}`];
   const found = await read("here", "ListReleaseResources", { filters: JSON.stringify({ label }) }, signal);
   const all = found.map(({ Spec: spec, Status: status, Metadata: { CreatedAt: created } }): Release => (
-    { Number: 0, User: "", Source: "", Services: {}, Dependencies: {}, TrackedImages: [], Faults: [], State: "running", Reason: "", StagedServices: [], ...spec, ...status, Created: created ?? "" }
+    { Commit: "", IsRollback: false, RefreshedAt: {}, Number: 0, User: "", Source: "", Services: {}, Dependencies: {}, TrackedImages: [], Faults: [], State: "running", Reason: "", StagedServices: [], ...spec, ...status, Created: created ?? "" }
   ));
   return all.sort((a, b) => b.Number - a.Number);
 }

@@ -66,6 +66,8 @@ pub fn evaluate_cluster(cluster: &Cluster, known: &Alerts, serves_https: bool, r
         ));
         alerts.extend(invalid_resources(&state));
         alerts.extend(super::channels::evaluate(&state));
+        alerts.extend(super::git::evaluate(&state));
+        alerts.extend(super::image_updates::evaluate(&state));
         alerts.extend(super::volumes::evaluate(&state, cluster.now()));
         alerts.extend(super::plans::evaluate(&state, cluster.now()));
         alerts.extend(cluster.known_distributed_images().iter().filter_map(image_at_risk));

@@ -11,6 +11,7 @@ use gantry_model::suggest::{Hint, nearest};
 use gantry_model::task_volume::is_below;
 use gantry_model::{backup, handover, job, plan};
 use gantry_resources::application::LABEL_DIR;
+use gantry_resources::image_update::ImageUpdate;
 use gantry_resources::volume::Volume;
 use std::collections::BTreeMap;
 
@@ -173,6 +174,38 @@ pub fn has_snapshots(project: &Project, notes: &mut Diagnostics) -> bool {
         notes.refuse(format!("{KEY}.snapshot"), "expected true or false");
     }
     value == "true"
+}
+
+/// Returns the project's own `x-gantry.image-updates`.
+pub fn image_updates(project: &Project, notes: &mut Diagnostics) -> Option<ImageUpdate> {
+    const KEYS: [&str; 4] = ["window", "duration", "zone", "snapshot"];
+    let (node, path) = (project.extensions.0.get(KEY)?.get("image-updates")?, format!("{KEY}.image-updates"));
+    let mut settings = ImageUpdate::default();
+    let Some(entries) = node.map() else {
+        let is_on = node.value.to_string().parse::<bool>();
+        let refuse =
+            |_: &_| notes.refuse(path, "expected true, false or a map, such as {window: 'Sun 03:00'}");
+        return is_on.inspect_err(refuse).ok()?.then_some(settings);
+    };
+    for (key, node) in entries {
+        let (path, text) = (format!("{path}.{key}"), text(node, ";").unwrap_or_default());
+        let seconds = || u32::try_from(gantry_model::duration::parse(&text).ok()?.as_secs()).ok();
+        match &**key {
+            "window" if text.is_empty() => notes.refuse(path, "expected a schedule, such as 'Sun 03:00'"),
+            "window" => settings.window = text,
+            "zone" => settings.zone = text,
+            "duration" => match seconds() {
+                Some(seconds) => settings.duration_seconds = seconds,
+                None => notes.refuse(path, "expected a duration, such as 2h"),
+            },
+            "snapshot" => match text.parse() {
+                Ok(snapshot) => settings.snapshot = snapshot,
+                Err(_) => notes.refuse(path, "expected true or false"),
+            },
+            _ => notes.refuse(path, format!("unknown key{}", nearest(key, KEYS))),
+        }
+    }
+    Some(settings)
 }
 
 /// Returns the labels that the project's own `x-gantry.backup` gives its services.

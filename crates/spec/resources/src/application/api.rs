@@ -1,6 +1,7 @@
 //! Request and response types for the endpoints under `/gantry/applications`.
 
 use super::{Component, ProjectFile, SecretKey};
+use crate::image_update::ImageUpdate;
 use crate::release_files::ReleaseFiles;
 use gantry_model::fault::FaultSpec;
 use gantry_model::network::NetworkSpec;
@@ -43,6 +44,8 @@ pub struct DeployRequest {
     /// If this field is set, the deployment records `services` as a new release. The value describes where
     /// the release came from, such as a directory or a commit.
     pub release_source: Option<String>,
+    /// The commit that the release records, for an application that is deployed from Git.
+    pub release_commit: String,
     /// Whether the specs come from an untrusted template, and may use nothing outside the application.
     pub is_template: bool,
     /// Whether the release records a snapshot of the application's data before it changes anything.
@@ -57,6 +60,9 @@ pub struct DeployRequest {
     /// The keys of the services whose `NAME:TAG@DIGEST` was resolved from the tag, so that a redeployment may
     /// resolve it again.
     pub tracked_images: BTreeSet<String>,
+    /// Turns on the checks for new images. A release without this field turns them off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_updates: Option<ImageUpdate>,
     /// The faults of the release. They start when the deployment has succeeded.
     pub faults: Vec<FaultSpec>,
     /// Whether the bind mount sources are paths on the manager that receives this request. If true, a service

@@ -18,6 +18,12 @@ pub fn stored_dependencies(spec: &ServiceSpec) -> Dependencies {
     spec.labels.get(LABEL_NEEDS).iter().flat_map(|label| label.split(',')).filter_map(dependency).collect()
 }
 
+/// Returns a service's config hash whose second half is from its image's digest, both in hexadecimal. The
+/// managers can then give a service a new image, and the hash that the client would compute for it.
+pub fn with_image_digest(hash: &str, digest: &str) -> String {
+    format!("{hash:.32}{digest:.32}")
+}
+
 /// Changes a service spec so that the service runs no containers. If the service is replicated and not
 /// autoscaled, sets its replica count to 0. For any other service, marks its placement as stopped.
 pub fn take_containers(spec: &mut ServiceSpec) {

@@ -134,7 +134,7 @@ impl List {
             return hashes(project, services);
         }
         Ok(match self {
-            List { services: true, .. } => lines(project.services.keys()),
+            List { services: true, .. } => lines(services(project)),
             List { images: true, .. } => lines(
                 project.images().chain(project.services.values().flat_map(|it| it.init_images().cloned())),
             ),
@@ -149,6 +149,11 @@ impl List {
     }
 }
 
+/// Returns the names of the services, without the jobs.
+fn services(project: &Project) -> impl Iterator<Item = &str> {
+    project.services.iter().filter(|(_, it)| it.triggers.is_none()).map(|(name, _)| name.as_str())
+}
+
 fn lines<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
     names.into_iter().map(|name| format!("{}\n", name.as_ref())).collect()
 }
@@ -159,7 +164,7 @@ fn environment(variables: &Variables) -> String {
 
 fn hashes(project: &Project, services: &str) -> Result<String> {
     let chosen: Vec<&str> = match services {
-        "*" => project.services.keys().map(String::as_str).collect(),
+        "*" => self::services(project).collect(),
         names => names.split(',').collect(),
     };
     let line = |name: &str| match project.hash(name) {

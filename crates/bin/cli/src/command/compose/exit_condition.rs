@@ -30,6 +30,11 @@ pub struct ExitCondition {
     exit_code_from: Option<String>,
 }
 
+/// Returns whether `name` is an active service, and not a job, which `up` does not start.
+fn is_service(project: &Project, name: &str) -> bool {
+    project.services.get(name).is_some_and(|it| it.triggers.is_none())
+}
+
 impl ExitCondition {
     /// Returns `true` if no exit condition is set. In that case the application keeps running after the
     /// command exits.
@@ -40,9 +45,7 @@ impl ExitCondition {
     /// Removes the project's services that a previous run has left stopped, so that their exited containers
     /// do not trigger the exit condition.
     pub async fn prepare(&self, project: &Project, context: &Context) -> Result<()> {
-        if let Some(unknown) =
-            self.exit_code_from.as_ref().filter(|name| !project.services.contains_key(*name))
-        {
+        if let Some(unknown) = self.exit_code_from.as_ref().filter(|name| !is_service(project, name)) {
             return Err(Error::invalid(format!("--exit-code-from: no such service: {unknown}")));
         }
         // Listing fails on a node that is not yet in a cluster, which has no services.
@@ -64,7 +67,11 @@ impl ExitCondition {
             let mut others = project.services.values().filter_map(|other| other.depends_on.get(name));
             others.any(|on| on.condition == Condition::Completed)
         };
-        let have_all_started = project.services.keys().all(|key| found.iter().any(|it| it.0 == *key));
+        let have_all_started = project
+            .services
+            .keys()
+            .filter(|key| is_service(project, key))
+            .all(|key| found.iter().any(|it| it.0 == *key));
         // A container with a port that exits before it listens fails the deployment even with code 0.
         let is_early = |name: &String| {
             let has_ports = project.services.get(name).is_some_and(|it| !it.ports.is_empty());
@@ -99,9 +106,11 @@ impl ExitCondition {
         context: &Context,
     ) -> Result<()> {
         let mut found = newest(&project.name, &[], context).await.unwrap_or_default();
-        found.retain(|end| project.services.contains_key(&end.service));
+        found.retain(|end| is_service(project, &end.service));
         let mut running: BTreeSet<String> =
             found.iter().filter(|end| end.is_running).map(|end| end.service.clone()).collect();
+        // Their schedules must end with the application.
+        running.extend(project.services.keys().filter(|key| !is_service(project, key)).cloned());
         let state = |it: &ContainerExit| (it.service.clone(), (!it.is_running).then_some(it.code));
         let deciding = self.deciding(project, &outcome, found.iter().map(state).collect());
         found.retain(|it| deciding.contains(&state(it)));

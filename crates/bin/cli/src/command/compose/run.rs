@@ -5,18 +5,25 @@ use super::{Files, resources, up};
 use crate::client::Query;
 use crate::command::container::settings::Settings;
 use crate::command::container::{path, run};
-use crate::command::parse;
+use crate::command::{job, parse};
 use crate::context::Context;
 use crate::error::{Error, Result, start_status};
 use crate::session::{self, Streams};
 use crate::table;
 use crate::terminal::{stdin_is_terminal, stdout_is_terminal};
 use clap::Args;
+use gantry_deploy::project::{self, read_spec};
 use gantry_deploy::up::Options;
 use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer};
+use gantry_endpoints::images::PullServiceImage;
 use gantry_model::pull_auth::PullAuth;
 use gantry_model::service::{PublishMode, ServiceSpec};
-use gantry_resources::application::LABEL_DIR;
+use gantry_resources::application::{LABEL_DIR, stored_dependencies};
+use gantry_resources::release::Release;
+use std::collections::BTreeMap;
+
+/// The label that every entry of the top-level `jobs` section has.
+const MANUAL_LABEL: &str = "gantry.job.manual";
 
 /// Arguments of `gantry compose run`.
 #[derive(Debug, Args)]
@@ -106,33 +113,27 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let (service, command) =
         arguments.service_and_command.split_first().ok_or_else(|| Error::invalid("no service specified"))?;
     let context = &context.quiet(arguments.quiet);
-    let mut project = files.clone().load(vec![service.clone()], context).await?;
-    if arguments.remove_orphans {
-        resources::remove_orphans(&files.clone().load(Vec::new(), context).await?, context).await?;
-    }
-    let needs: Vec<String> = project
-        .services
-        .get(service)
-        .map(|found| found.depends_on.keys().cloned().collect())
-        .unwrap_or_default();
-    if !arguments.no_deps && !needs.is_empty() {
-        let project = files.load(needs.clone(), context).await?;
-        up::deploy(project, Options { services: needs, ..Options::default() }, context).await?;
-    }
-    // Keep provider services, which supply this service's connection variables.
-    project.services.retain(|name, other| name == service || other.provider.is_some());
-    let options = ImageOptions {
-        build: arguments.build,
-        pull: images::policy(arguments.pull.as_deref())?,
-        quiet_pull: arguments.quiet_pull,
-        quiet_build: arguments.quiet_build,
-        ..ImageOptions::default()
+    let release = if arguments.build { None } else { files.deployed_release(context).await };
+    let (application, mut spec) = match release {
+        Some((name, release)) => (name.clone(), from_release(&name, release, service, context).await?),
+        None => from_files(&arguments, files, service, context).await?,
     };
-    let mut application = gantry_deploy::up::prepare(&mut project, &options, context).await?;
-    let mut spec = application.services.remove(service).unwrap_or_default();
-    // This label makes the bind mounts' node pinning apply. The pinned node may need credentials to pull the
-    // image.
-    spec.labels.insert(LABEL_DIR.to_owned(), project.dir.clone());
+    if is_compose_job(&spec) {
+        let order =
+            if arguments.no_deps { Vec::new() } else { needed_jobs(&application, &spec, context).await? };
+        if let Some(job) = order.iter().chain([&spec]).find(|job| job.labels[MANUAL_LABEL] == "false") {
+            return Err(Error::invalid(format!(
+                "cannot run job {}: its triggers have `manual: false`",
+                job.name
+            )));
+        }
+        for job in order {
+            job::run::run(job::run::Arguments::new(job.name, false), context).await?;
+        }
+        if !arguments.changes_container() {
+            return job::run::run(job::run::Arguments::new(spec.name, arguments.detach), context).await;
+        }
+    }
     if let Some(container) = &mut spec.task_template.container_spec {
         container.pull_auth = context.config()?.header_for(&container.image)?.map(PullAuth::new);
     }
@@ -145,7 +146,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     getrandom::fill(&mut random)
         .map_err(|error| Error::Stream(format!("failed to generate a container name: {error}")))?;
     let [a, b, c] = random;
-    let usual = || format!("{}-{service}-run-{a:02x}{b:02x}{c:02x}", project.name);
+    let usual = || format!("{application}-{service}-run-{a:02x}{b:02x}{c:02x}");
     let name = Some(arguments.name.clone().unwrap_or_else(usual));
     let body = OneOffContainer { service: spec, container, use_aliases: arguments.use_aliases };
     let created = context.client.call(CreateOneOffContainer { name, body }).await?;
@@ -180,7 +181,132 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     result
 }
 
+/// Returns whether a service is an entry of the top-level `jobs` section.
+fn is_compose_job(spec: &ServiceSpec) -> bool {
+    spec.labels.contains_key(MANUAL_LABEL)
+}
+
+/// Returns the deployed jobs that `job` depends on, each after its own dependencies.
+async fn needed_jobs(application: &str, job: &ServiceSpec, context: &Context) -> Result<Vec<ServiceSpec>> {
+    let mut jobs = BTreeMap::new();
+    for service in project::services(application, context).await? {
+        let entry = (project::key(&service).to_owned(), read_spec(&service)?);
+        jobs.extend(Some(entry).filter(|(_, spec)| is_compose_job(spec)));
+    }
+    fn visit(job: &ServiceSpec, left: &mut BTreeMap<String, ServiceSpec>, order: &mut Vec<ServiceSpec>) {
+        for key in stored_dependencies(job).keys() {
+            if let Some(needed) = left.remove(key) {
+                visit(&needed, left, order);
+                order.push(needed);
+            }
+        }
+    }
+    let mut order = Vec::new();
+    visit(job, &mut jobs, &mut order);
+    Ok(order)
+}
+
+/// Returns a service's spec in the release that runs. Its dependencies are running already.
+async fn from_release(
+    name: &str,
+    mut release: Release,
+    service: &str,
+    context: &Context,
+) -> Result<ServiceSpec> {
+    let number = release.number;
+    let missing = || {
+        Error::invalid(format!(
+            "release {number} of {name} has no service {service}. To use a Compose file, add --file"
+        ))
+    };
+    let spec = release.services.remove(service).ok_or_else(missing)?;
+    context.progress(format!("using release {number} of {name}"));
+    // Another manager may have built the image. If this fails, so does the creation, with the cause.
+    drop(context.client.call(PullServiceImage { id: spec.name.clone() }).await);
+    Ok(spec)
+}
+
+/// Starts a service's dependencies. Returns the application's name, and the service's spec in the Compose
+/// files.
+async fn from_files(
+    arguments: &Arguments,
+    files: Files,
+    service: &str,
+    context: &Context,
+) -> Result<(String, ServiceSpec)> {
+    let mut project = files.clone().load(vec![service.to_owned()], context).await?;
+    if arguments.remove_orphans {
+        resources::remove_orphans(&files.clone().load(Vec::new(), context).await?, context).await?;
+    }
+    let options = ImageOptions {
+        build: arguments.build,
+        pull: images::policy(arguments.pull.as_deref())?,
+        quiet_pull: arguments.quiet_pull,
+        quiet_build: arguments.quiet_build,
+        ..ImageOptions::default()
+    };
+    if project.services.get(service).is_some_and(|it| it.triggers.is_some()) {
+        // A deployment would start the schedule.
+        let is_refused = |(key, job): &(&String, &gantry_compose::Service)| {
+            (*key == service || !arguments.no_deps)
+                && job.triggers.as_ref().is_some_and(|it| it.manual == Some(false))
+        };
+        if let Some((key, _)) = project.services.iter().find(is_refused) {
+            return Err(Error::invalid(format!("cannot run job {key}: its triggers have `manual: false`")));
+        }
+        // The managers run a job, so they need its current definition.
+        let (name, services) = (project.name.clone(), vec![service.to_owned()]);
+        up::deploy(
+            project,
+            Options { services, images: options, no_deps: arguments.no_deps, ..Options::default() },
+            context,
+        )
+        .await?;
+        let deployed = project::services(&name, context).await?;
+        let job = deployed
+            .iter()
+            .find(|it| project::key(it) == service)
+            .ok_or_else(|| Error::invalid(format!("job {service} was removed")))?;
+        return Ok((name, read_spec(job)?));
+    }
+    let needs: Vec<String> = project
+        .services
+        .get(service)
+        .map(|found| found.depends_on.keys().cloned().collect())
+        .unwrap_or_default();
+    if !arguments.no_deps && !needs.is_empty() {
+        let project = files.load(needs.clone(), context).await?;
+        up::deploy(project, Options { services: needs, ..Options::default() }, context).await?;
+    }
+    // Keep provider services, which supply this service's connection variables.
+    project.services.retain(|name, other| name == service || other.provider.is_some());
+    let mut application = gantry_deploy::up::prepare(&mut project, &options, context).await?;
+    let mut spec = application.services.remove(service).unwrap_or_default();
+    // This label makes the bind mounts' node pinning apply. The pinned node may need credentials to pull the
+    // image.
+    spec.labels.insert(LABEL_DIR.to_owned(), project.dir.clone());
+    Ok((project.name, spec))
+}
+
 impl Arguments {
+    /// Returns whether the container differs from those of the service.
+    fn changes_container(&self) -> bool {
+        let lists = [
+            &self.env,
+            &self.env_from_file,
+            &self.cap_add,
+            &self.cap_drop,
+            &self.label,
+            &self.publish,
+            &self.volume,
+        ];
+        self.service_and_command.len() > 1
+            || self.service_ports
+            || self.use_aliases
+            || lists.iter().any(|list| !list.is_empty())
+            || [&self.entrypoint, &self.user, &self.workdir, &self.name].iter().any(|it| it.is_some())
+    }
+
     /// Converts the flags to `gantry run` arguments.
     fn words(&self, spec: &ServiceSpec, command: &[String], is_interactive: bool) -> Vec<String> {
         let switches = [("--detach", self.detach), ("--rm", self.rm), ("--tty", is_interactive)];

@@ -14,7 +14,7 @@ use std::time::Duration;
 const REASON_DELAY: Duration = Duration::from_millis(200);
 
 /// Arguments of `gantry job run`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Arguments {
     /// Do not run downstream jobs
     #[arg(long, conflicts_with = "failed")]
@@ -33,6 +33,13 @@ pub struct Arguments {
     /// Run number to resume with --failed [default: the last run]
     #[arg(requires = "failed")]
     run: Option<u64>,
+}
+
+impl Arguments {
+    /// Returns the arguments that start one run of `job`.
+    pub fn new(job: String, detach: bool) -> Self {
+        Self { job, detach, ..Self::default() }
+    }
 }
 
 /// Starts a job run and streams its logs. Then streams the logs of the runs that depend on it. If any of

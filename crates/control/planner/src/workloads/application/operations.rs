@@ -11,6 +11,7 @@ use gantry_model::service::{FileTarget, Service, ServiceSpec, UpdateState};
 use gantry_resources::application::api::{DeployRequest, LifecycleRequest, MountedFiles};
 use gantry_resources::application::{
     Component, LABEL_HASH, Recreate, give_containers, service_key, stored_dependencies, take_containers,
+    with_image_digest,
 };
 use gantry_resources::release::{MAX_SOURCE_LEN, Release, ReleaseFiles, ReleaseState};
 use std::collections::BTreeMap;
@@ -200,6 +201,7 @@ pub fn restore(state: &State, name: &str, release: &Release) -> DeployRequest {
         generation: super::status(state, name).generation(),
         prune: true,
         release_source: Some(source),
+        release_commit: release.commit.clone(),
         release_files: ReleaseFiles { compose: release.files.compose.clone(), build_log: String::new() },
         tracked_images: release.tracked_images.clone(),
         faults: release.faults.clone(),
@@ -221,10 +223,14 @@ pub fn restore(state: &State, name: &str, release: &Release) -> DeployRequest {
     request
 }
 
-/// Removes the `release N: ` prefixes that rollbacks have added to a source.
-fn original_source(mut source: &str) -> &str {
-    while let Some((number, rest)) = source.strip_prefix("release ").and_then(|rest| rest.split_once(": "))
-        && number.parse::<u64>().is_ok()
+/// The prefix of the source of a release that deploys new images automatically.
+pub const IMAGE_UPDATE: &str = "image update";
+
+/// Removes the prefixes that rollbacks and image updates have added to a source.
+pub fn original_source(mut source: &str) -> &str {
+    while let Some((prefix, rest)) = source.split_once(": ")
+        && (prefix == IMAGE_UPDATE
+            || prefix.strip_prefix("release ").is_some_and(|it| it.parse::<u64>().is_ok()))
     {
         source = rest;
     }
@@ -249,9 +255,10 @@ pub fn set_digests(deployment: &mut DeployRequest, digests: &BTreeMap<String, St
             return error::spec(format!("the release has no service {key} whose image follows a tag"));
         };
         if *image != pinned {
+            labels
+                .entry(LABEL_HASH.to_owned())
+                .and_modify(|hash| *hash = with_image_digest(hash, &digest.hex()));
             *image = pinned;
-            // The hash tells the versions of a service apart. Admission computes the missing one.
-            labels.remove(LABEL_HASH);
         }
     }
     Ok(())

@@ -22,6 +22,7 @@ use gantry_resources::application::{Application, is_part_of};
 use gantry_resources::backup_config::repository_path;
 use gantry_resources::backup_history::BackupHistory;
 use gantry_resources::git_repository::GitRepository;
+use gantry_resources::image_update::ImageUpdate;
 use gantry_resources::removal::Removal;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::{RawResource, Resource};
@@ -272,7 +273,8 @@ fn objects<'s>(state: &'s State, transfer: &'s Transfer) -> impl Iterator<Item =
     networks.chain(secrets).chain(configs)
 }
 
-/// Returns the application, its releases and the histories of its backups, in their new team.
+/// Returns the application, its releases, its image updates and the histories of its backups, in their new
+/// team.
 fn resources(state: &State, transfer: &Transfer, services: &[&Arc<Service>]) -> Vec<Object> {
     let (name, to) = (&transfer.application, &transfer.to);
     let mut all: Vec<RawResource> = Vec::new();
@@ -281,6 +283,7 @@ fn resources(state: &State, transfer: &Transfer, services: &[&Arc<Service>]) -> 
         application.services.values_mut().for_each(|it| change_spec(&mut it.spec, to));
         all.push(stored.raw.with_spec(&application));
     }
+    all.extend(state.resources().get::<ImageUpdate>(name).map(|it| it.raw.clone()));
     let mut repositories = BTreeSet::from_iter(services.iter().map(|it| repository_path(&it.spec)));
     for stored in super::releases(state, name) {
         let mut release = stored.spec.clone();

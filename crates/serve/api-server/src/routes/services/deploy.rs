@@ -22,12 +22,14 @@ use gantry_endpoints::applications::{CheckDeployment, SubmitDeployment};
 use gantry_http_server::ApiError;
 use gantry_model::digest::Digest;
 use gantry_model::fault::FaultSpec;
+use gantry_model::http_ingress::all_labels;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
-use gantry_model::team::{DEFAULT_TEAM, TEAM_LABEL, set_team, team_of};
+use gantry_model::team::{CONFINED_LABEL, DEFAULT_TEAM, TEAM_LABEL, set_team, team_of};
+use gantry_planner::application::image_updates::{self, Setting};
 use gantry_planner::application::objects::{Claim, Claimant};
 use gantry_planner::application::removal::{self, DataConflict};
-use gantry_planner::application::{self, Submission, is_up_to_date, order, ports, references};
+use gantry_planner::application::{self, Submission, is_up_to_date, operations, order, ports, references};
 use gantry_planner::volume::pin::{self, Origin, PinError};
 use gantry_planner::{Ids, State, find, validate};
 use gantry_rbac::confinement::{Confinement, Level};
@@ -38,6 +40,7 @@ use gantry_resources::application::{
     Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, MAX_PROJECT_FILES_SIZE, Write,
     is_other_mode, is_part_of, service_key,
 };
+use gantry_resources::git_repository::GitRepository;
 use gantry_resources::release::{MAX_BUILD_LOG_LEN, MAX_FILE_SIZE, MAX_SOURCE_LEN, Release, ReleaseFiles};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -92,7 +95,8 @@ pub async fn submit(
 /// Confines the principal if it installs a template. That can only take permissions away.
 fn confined(principal: Principal, name: &str, request: &DeployRequest) -> Principal {
     let (application, domain, allowed) = (name.to_owned(), String::new(), Vec::new());
-    let confinement = Confinement { level: Level::Template, application, domain, allowed };
+    let confinement =
+        Confinement { level: Level::Template, application, domain, allowed, addons: Vec::new() };
     principal.confined(request.is_template.then(|| confinement.into()))
 }
 
@@ -154,6 +158,10 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
         Err(ApiError::bad_request(format!("invalid deployment of {name}: {field}: {reason}")))
     };
     check_name(name)?;
+    let commit = &request.release_commit;
+    if !matches!(commit.len(), 0 | 40) || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return invalid("ReleaseCommit".to_owned(), "expected 40 hexadecimal digits");
+    }
     let DeployRequest { networks, secrets, configs, remove_first, remove_last, services, .. } = request;
     if networks.len()
         + request.generated_secrets.len()
@@ -277,14 +285,54 @@ impl<'a> Admission<'a> {
         found.filter(|found| is_part_of(&found.spec.labels, self.name))
     }
 
+    /// Lets only a user who could change an image say that it follows its tag. Others deploy the new images,
+    /// and an unchanged service has passed without a look at its privileges.
+    async fn check_tracked(&self, request: &mut DeployRequest) -> Result<(), ApiError> {
+        if self.source != Source::Client || self.principal.is_unlimited() {
+            return Ok(());
+        }
+        let has_window = request.image_updates.as_ref().is_some_and(|it| !it.window.is_empty());
+        let last = application::releases(self.before, self.name).pop();
+        let is_new = |key: &String| last.is_none_or(|it| !it.spec.tracked_images.contains(key));
+        let exists =
+            |key: &String| request.services.get(key).is_some_and(|it| self.existing(&it.spec.name).is_some());
+        let keys = request.tracked_images.iter().filter(|key| exists(key) && (has_window || is_new(key)));
+        let digests =
+            BTreeMap::from_iter(keys.map(|key| (key.clone(), Digest::from_content(b"").to_string())));
+        if digests.is_empty() {
+            return Ok(());
+        }
+        let mut changed = request.clone();
+        operations::set_digests(&mut changed, &digests).map_err(refused)?;
+        let mut trial =
+            Admission::new(self.daemon, self.principal, self.before, self.name, self.source, true);
+        trial.choose_team(&mut changed)?;
+        match trial.run(&changed).await {
+            Err(error) if has_window => {
+                let message = format!(
+                    "x-gantry.image-updates.window needs the permission to change the images: {}",
+                    error.message
+                );
+                return Err(ApiError::forbidden(message));
+            }
+            Err(_) => request.tracked_images.retain(|key| !digests.contains_key(key)),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
     /// Admits the deployment and, unless this is a dry run, hands it to the leader.
     pub async fn deploy(mut self, mut request: DeployRequest) -> Result<DeployResponse, ApiError> {
         let Self { daemon, principal, name, .. } = self;
         set_defaults(self.before, name, &mut request);
         check_request(name, &request)?;
-        admission::confinement::check_deployment(principal, name, !request.faults.is_empty())?;
+        admission::confinement::check_deployment(principal, name, &request)?;
+        if let Some(settings) = &request.image_updates {
+            image_updates::validate(settings, daemon.cluster.now()).map_err(refused)?;
+        }
         self.choose_team(&mut request)?;
         self.run(&request).await?;
+        self.check_tracked(&mut request).await?;
         if !self.is_dry_run {
             self.check_is_due(&request)?;
         }
@@ -422,6 +470,15 @@ impl<'a> Admission<'a> {
             references::check_rollback(self.before, self.name, number, specs).map_err(refused)?;
         }
         self.admit_objects(request)?;
+        let is_own = self.source.release().is_some() || !request.release_commit.is_empty();
+        let from_git = self.before.resources().get::<GitRepository>(self.name).is_some();
+        if from_git && !is_own && request.release_source.is_some() {
+            self.response.warnings.push(format!(
+                "{0} is deployed from Git. This deployment lacks the variables that are set there, and the next commit \
+                 replaces it. To return to the repository's version, run `gantry git redeploy {0}`",
+                self.name
+            ));
+        }
         let order = order::sorted(&request.services).map_err(|keys| {
             let keys = keys.join(", ");
             ApiError::bad_request(format!(
@@ -565,6 +622,12 @@ impl<'a> Admission<'a> {
         {
             wanted.write = Write::Scale(old.id.clone());
         }
+        // A new image must not get more than the old one, whoever deploys it.
+        let is_confined = |old: &Service| all_labels(&old.spec).any(|(key, _)| key == CONFINED_LABEL);
+        if matches!(self.source, Source::Redeploy(_)) && old.is_some_and(is_confined) {
+            let container = spec.task_template.container_spec.iter_mut();
+            container.for_each(|it| drop(it.labels.insert(CONFINED_LABEL.to_owned(), "true".to_owned())));
+        }
         self.copy.choose_ports(spec, current.as_deref())?;
         let follows_change =
             wanted.depends_on.iter().any(|(other, on)| match self.response.services.get(other) {
@@ -644,11 +707,23 @@ impl<'a> Admission<'a> {
         let release = request.release_source.map(|source| Release {
             user: principal.name(),
             source,
+            commit: request.release_commit,
+            is_rollback: spec.is_rollback,
             files: request.release_files,
             tracked_images: request.tracked_images,
             faults: request.faults,
             ..release(request.services, &spec)
         });
+        let redeployed_at =
+            matches!(self.source, Source::Redeploy(_)).then(|| self.daemon.cluster.now().into());
+        let release = release.map(|release| Release {
+            refreshed_at: image_updates::refresh_times(self.before, name, &release, redeployed_at),
+            ..release
+        });
+        let image_updates = match (self.source, &release) {
+            (Source::Client, Some(_)) => request.image_updates.map_or(Setting::Off, Setting::On),
+            _ => Setting::Keep,
+        };
         spec.prune = request.prune;
         if principal.require_all().is_ok() {
             spec.project_files = request.project_files;
@@ -686,6 +761,7 @@ impl<'a> Admission<'a> {
             user,
             spec,
             release,
+            image_updates,
             origin,
             ids,
         })

@@ -118,6 +118,7 @@ fn refused(spec: &ServiceSpec) -> String {
             .create(&principal, Kind::Network, "app_default", [(LABEL_STACK.into(), "app".into())].into())
             .unwrap();
         let confinement = level.map(|level| Confinement {
+            addons: Vec::new(),
             level,
             application: "app".into(),
             domain: "pr.test".into(),

@@ -76,6 +76,8 @@ export function Applications() {
   );
 }
 
+const Commits = lazy(() => import("../git-state"));
+const ImageUpdates = lazy(() => import("../image-updates"));
 const TABS = ["Parts", "Domains", "Releases", "Log", "Usage", "Timeline", "Events"];
 
 export function ApplicationPage({ name }: { name: string }) {
@@ -103,6 +105,8 @@ export function ApplicationPage({ name }: { name: string }) {
     <Page kind="Application" title={name} actions={own.length > 0 ? ofServices(name, own, isStarted) : ofContainers(name, containers)}>
       <Trouble text={trouble} />
       <Facts facts={[["Address", routes.length > 0 && <Addresses of={routes} />], ["State", <Whole own={own} containers={containers} isStarted={isStarted} />]]} />
+      <Commits application={name} />
+      <ImageUpdates application={name} />
       <Tabs names={tabs} page={page} />
       {tab === "Parts" && own.length > 0 && <Card title={many(own.length, "service")}><ServiceList isOfOne of={own} label="services" none="" /></Card>}
       {tab === "Parts" && containers.length > 0 && (

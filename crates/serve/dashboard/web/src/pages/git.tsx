@@ -5,6 +5,7 @@ import { act, get, type Json } from "../api";
 import { formatEnv, parseEnv } from "../env-file";
 import { ApplicationLink, Remove } from "../everywhere";
 import { base64, ensureCluster, items } from "../form";
+import { CommitState, short } from "../git-state";
 import { here } from "../live";
 import { RegistryMenu, useRegistries } from "../registry-secret";
 import { route, to } from "../route";
@@ -13,11 +14,10 @@ import { ask, Card, Facts, List, Page, State, tell, Trouble, usePolled } from ".
 import { ago } from "../words";
 
 const REPOSITORIES = "/gantry/resources/git-repository";
-const MOODS = { pending: "busy", deploying: "busy", deployed: "good", failed: "bad", inactive: "off" } as const;
 
-const short = (commit: string | undefined) => commit?.slice(0, 12) ?? "";
 const environments = (repository: Json): Json[] => repository.Status?.Environments ?? [];
-const state = (environment: Json) => environment && <State state={environment.State} as={MOODS[environment.State as keyof typeof MOODS]} />;
+const state = (environment: Json) => environment && <CommitState state={environment.State} />;
+const reference = (name: string) => (name.startsWith("refs/") ? name.replace(/^refs\/(heads\/)?/, "") : short(name));
 
 function write(name: string, spec: Json, stored?: Json): Promise<unknown> {
   return act("here", `${REPOSITORIES}/${encodeURIComponent(name)}`, { Metadata: { Labels: stored?.Metadata.Labels }, Spec: spec }, "PUT");
@@ -31,6 +31,9 @@ function variables(text: string, old: Record<string, string> = {}): Record<strin
     return [name, old[name]];
   }));
 }
+
+/** Lists secret variables without their values, which the manager never returns. */
+const withoutValues = (all: Record<string, string> = {}) => Object.keys(all).map((name) => `${name}=`).join("\n");
 
 /** Removes a secret if `save` created it. Its name then ends in its creation time, unlike a name such as `shop_token_readonly`. */
 async function removeGenerated(secret: string, prefix: string): Promise<void> {
@@ -69,12 +72,17 @@ async function save(form: FormData, registry: string, known?: string): Promise<s
       User: form.has("take-over") ? "" : stored?.Spec.User,
       URL: text("url"),
       Branch: text("branch"),
+      Tag: text("tag"),
+      Commit: text("commit"),
+      HostKey: text("host-key"),
+      MaxSize: Math.round(Number(text("max-size")) * 2 ** 20),
       Directory: text("directory"),
       PollSeconds: Number(text("poll")),
       BuildMemory: Math.max(-1, Math.round(Number(text("build-memory")) * 2 ** 20)),
       Provider: text("provider") || null,
       APIURL: text("api"),
       Variables: variables(text("variables"), stored?.Spec.Variables),
+      SecretVariables: parseEnv(text("secret-variables")),
       RegistrySecret: registry,
       TokenSecret: await secret("token", stored?.Spec.TokenSecret),
       WebhookSecret: await secret("webhook", stored?.Spec.WebhookSecret),
@@ -85,6 +93,8 @@ async function save(form: FormData, registry: string, known?: string): Promise<s
         TTLSeconds: Math.round(Number(text("ttl")) * 3600),
         Max: Number(text("max")),
         Variables: variables(text("preview-variables"), stored?.Spec.Previews?.Variables),
+        SecretVariables: parseEnv(text("preview-secret-variables")),
+        Addons: Object.fromEntries(items(text("addons")).map((item) => item.split("=")).map(([addon, data]) => [addon, data ?? "empty"])),
         Allow: items(text("allow")),
       },
     }, stored);
@@ -106,14 +116,21 @@ function Fields({ spec }: { spec?: Json }) {
       {!spec && <label>Application name<input name="name" required maxLength={24} pattern="[a-z][a-z0-9\-]*" title="Lowercase letters, digits and hyphens" /></label>}
       <label>Repository URL<input name="url" required defaultValue={spec?.URL} placeholder="https://git.example.org/team/shop.git" /></label>
       <label>Branch<input name="branch" required defaultValue={spec?.Branch ?? "main"} /></label>
+      <label>Tag or pattern to deploy instead<input name="tag" defaultValue={spec?.Tag} placeholder="Optional. For example: v*" /></label>
+      <label>Fixed commit to deploy instead<input name="commit" defaultValue={spec?.Commit} placeholder="Optional" /></label>
       <label>Directory<input name="directory" defaultValue={spec?.Directory} placeholder="The repository's root" /></label>
       <label>Variables, as in a .env file<textarea name="variables" rows={3} spellcheck={false} defaultValue={formatEnv(hide(spec?.Variables))} placeholder="NAME=VALUE" /></label>
+      <label>Secret variables. An empty value stays as it is
+        <textarea name="secret-variables" data-secret rows={2} spellcheck={false} autocomplete="off" defaultValue={withoutValues(spec?.SecretVariables)} placeholder="NAME=VALUE" />
+      </label>
       <label>Provider, for commit statuses
         <select name="provider">{options([["", "None"], ["github", "GitHub"], ["gitlab", "GitLab"], ["gitea", "Gitea or Forgejo"]], spec?.Provider ?? "")}</select>
       </label>
       <label>Base URL of the provider's API<input name="api" type="url" defaultValue={spec?.APIURL} placeholder="Derived from the repository URL" /></label>
       <label>Access token<input name="token" type="password" autocomplete="new-password" placeholder={kept(spec?.TokenSecret)} /></label>
       <label>Webhook secret<input name="webhook" type="password" autocomplete="new-password" placeholder={kept(spec?.WebhookSecret)} /></label>
+      <label>Host key of the SSH server<input name="host-key" defaultValue={spec?.HostKey} placeholder="The key of the first connection" /></label>
+      <label>Maximum size of a checkout in MiB<input name="max-size" type="number" min={0} step="any" required defaultValue={String((spec?.MaxSize ?? 2 ** 31) / 2 ** 20)} /></label>
       <label>Seconds between checks, or 0 for webhooks only<input name="poll" type="number" min={0} required defaultValue={spec?.PollSeconds ?? 60} /></label>
       <label>Memory limit of each build step in MiB, or -1 for none
         <input name="build-memory" type="number" min={-1} step="any" defaultValue={spec?.BuildMemory ? String(spec.BuildMemory < 0 ? -1 : spec.BuildMemory / 2 ** 20) : ""} placeholder="Half of the leader's memory" />
@@ -124,6 +141,12 @@ function Fields({ spec }: { spec?: Json }) {
       </label>
       <label>Variables of branch previews, which get no others
         <textarea name="preview-variables" rows={3} spellcheck={false} defaultValue={formatEnv(hide(previews?.Variables))} placeholder="NAME=VALUE" />
+      </label>
+      <label>Their secret variables
+        <textarea name="preview-secret-variables" data-secret rows={2} spellcheck={false} autocomplete="off" defaultValue={withoutValues(previews?.SecretVariables)} placeholder="NAME=VALUE" />
+      </label>
+      <label>Add-ons of which each preview gets its own
+        <input name="addons" defaultValue={Object.entries(previews?.Addons ?? {}).map((entry) => entry.join("=")).join(", ")} placeholder="NAME for an empty one, or NAME=copy" />
       </label>
       <label>External secrets, configs and add-ons that branch previews may use<input name="allow" defaultValue={previews?.Allow?.join(", ")} placeholder="None. Separate names with commas." /></label>
       <label>Domain of previews<input name="domain" defaultValue={previews?.Domain} placeholder="Optional" /></label>
@@ -149,6 +172,7 @@ function Settings({ stored, then }: { stored?: Json; then: (name: string) => voi
     await save(new FormData(form), registry, stored?.Metadata.Name).then((name) => {
       // Otherwise each further save would store them as new secrets.
       form.querySelectorAll<HTMLInputElement>("[type=password]").forEach((input) => (input.value = ""));
+      form.querySelectorAll<HTMLTextAreaElement>("[data-secret]").forEach((area) => (area.value = withoutValues(parseEnv(area.value))));
       then(name);
     }, (reason: Error) => setError(reason.message));
     setBusy(false);
@@ -168,7 +192,10 @@ function Settings({ stored, then }: { stored?: Json; then: (name: string) => voi
 }
 
 /** Follows the output as it grows, unless the user has scrolled up. */
-function Output({ text }: { text: string }) {
+function Output({ repository, number }: { repository: string; number: number }) {
+  // A deployment has no output in its first seconds.
+  const [stored] = usePolled<Json>((signal) => get("here", `/gantry/resources/git-log/${repository}.log-${number}`, signal), 2_000);
+  const text: string = stored?.Spec.Text ?? "";
   const box = useRef<HTMLPreElement>(null);
   const isAtEnd = !box.current || box.current.scrollHeight - box.current.scrollTop - box.current.clientHeight < 30;
   useEffect(() => void (isAtEnd && box.current?.scrollTo(0, box.current.scrollHeight)), [text]);
@@ -178,7 +205,6 @@ function Output({ text }: { text: string }) {
 function Repository({ name }: { name: string }) {
   const path = `${REPOSITORIES}/${encodeURIComponent(name)}`;
   const [stored, error, again] = usePolled<Json>((signal) => get("here", path, signal), 2_000, name);
-  const [shown, show] = useState(name);
   if (!stored) return <Page title={name}>{error ? <Trouble text={error} /> : <p class="quiet">Loading…</p>}</Page>;
   const spec = stored.Spec;
   const run = () => write(name, { ...spec, ForceUpdate: spec.ForceUpdate + 1 }, stored).then(again);
@@ -189,24 +215,38 @@ function Repository({ name }: { name: string }) {
         text="The previews and their volumes are removed. The application keeps running." />
     </>
   );
-  const log = environments(stored).find((one) => one.Application === shown)?.Log;
+  const deployments = environments(stored).flatMap((one) => (one.History ?? []).map((own: Json) => ({ ...own, Application: one.Application }))).sort((a, b) => b.Number - a.Number);
+  const shown = deployments.find((one) => one.Number === Number(route.value[2])) ?? deployments.find((one) => one.Application === name);
   return (
     <Page kind="Git repository" title={name} actions={actions}>
       <Trouble text={error || stored.Status?.Error} />
       <Facts facts={[
         ["URL", spec.URL],
         ["Deploys as", spec.User],
+        ["Deploy key", spec.DeployKey && <code>{spec.DeployKey}</code>],
+        ["Host key", spec.DeployKey && <code>{spec.HostKey || stored.Status?.KnownHosts}</code>],
         ["Webhook", spec.WebhookSecret && <><code>/webhooks/{name}</code> at the dashboard's address ({stored.Status?.Webhooks ?? 0} received)</>],
       ]} />
       <Card title="Environments">
-        <List label="environments" none="The repository has not been checked yet." head={["Application", "Ref", "Commit", "State", "Deployed", "Updated", "Output"]}
+        <List label="environments" none="The repository has not been checked yet." head={["Application", "Ref", "Commit", "State", "Running", "Updated"]}
           rows={environments(stored).filter((one) => one.State !== "inactive").map((one) => ({
             key: one.Application,
-            cells: [one.DeployedCommit ? <ApplicationLink name={one.Application} /> : one.Application, one.Ref.replace(/^refs\/(heads\/)?/, ""), short(one.Commit), state(one),
-              short(one.DeployedCommit), one.UpdatedAt && ago(one.UpdatedAt), one.Log && <button type="button" class="small" onClick={() => show(one.Application)}>Show</button>],
+            cells: [one.DeployedCommit ? <ApplicationLink name={one.Application} /> : one.Application, reference(one.Ref), short(one.Commit), state(one),
+              short(one.DeployedCommit), one.UpdatedAt && ago(one.UpdatedAt)],
           }))} />
       </Card>
-      {log && <Card title={`Output of ${shown}`}><Output key={shown} text={log} /></Card>}
+      {shown && (
+        <>
+          <Card title={`Output of deployment ${shown.Number}, of ${shown.Application}`}><Output key={shown.Number} repository={name} number={shown.Number} /></Card>
+          <Card title="Deployments">
+            <List label="deployments" none="" head={["Number", "Application", "Commit", "State", "Started"]}
+              rows={deployments.map((one) => ({
+                key: String(one.Number),
+                cells: [<a href={to("git", name, String(one.Number))}>{one.Number}</a>, one.Application, short(one.Commit), state(one), ago(one.StartedAt)],
+              }))} />
+          </Card>
+        </>
+      )}
       <Settings stored={stored} then={() => {
         tell(`Saved ${name}`);
         again();
@@ -221,13 +261,13 @@ function Repositories() {
     <Page title="Git">
       <Trouble text={error} />
       <Card title="Repositories">
-        <List label="repositories" none="No application is deployed from Git." head={["Name", "URL", "Branch", "State", "Commit", "Error"]}
+        <List label="repositories" none="No application is deployed from Git." head={["Name", "URL", "Ref", "State", "Running", "Error"]}
           rows={all?.map((one) => {
             const [name, branch] = [one.Metadata.Name, environments(one)[0]];
             return {
               key: name,
               text: `${name} ${one.Spec.URL}`,
-              cells: [<a href={to("git", name)}>{name}</a>, one.Spec.URL, one.Spec.Branch, one.Metadata.DeletedAt ? <State state="removing" as="busy" /> : state(branch), short(branch?.Commit), one.Status?.Error],
+              cells: [<a href={to("git", name)}>{name}</a>, one.Spec.URL, one.Spec.Tag || short(one.Spec.Commit) || one.Spec.Branch, one.Metadata.DeletedAt ? <State state="removing" as="busy" /> : state(branch), short(branch?.DeployedCommit), one.Status?.Error],
             };
           })} />
       </Card>

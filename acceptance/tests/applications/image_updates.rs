@@ -1,0 +1,80 @@
+//! Checks for new images behind an application's tags, and their deployment in a window.
+
+use crate::applications::Fixture;
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::suite::{Case, case};
+use acceptance::wait;
+
+pub const CASES: &[Case<Fixture>] =
+    &[case("a new image is reported, deployed in the window, and stays rolled back", updates)];
+
+fn updates(bench: &Fixture) {
+    let (tag, docker) = (format!("{}/moving:1", bench.nodes.registry()), bench.nodes.docker(1));
+    let build = |version: &str| {
+        let recipe =
+            bench.write("image/Dockerfile", &format!("FROM sample:1\nRUN echo {version} > /version\n"));
+        bench.gantry().ok(&format!("build -q --push -t {tag} {}", recipe.with_file_name("").display()));
+    };
+    build("one");
+    docker.ok(&format!("pull -q {tag}"));
+    let first = docker.ok(&format!("image inspect --format {{{{.Id}}}} {tag}"));
+    // Another machine publishes the later versions, so this node's tag stays.
+    let publish = |version: &str| {
+        build(version);
+        docker.ok(&format!("tag {first} {tag}"));
+    };
+    let file = |settings: &str| {
+        format!(
+            "x-gantry: {{image-updates: {settings}}}
+services:
+  web: {{image: '{tag}', volumes: [data:/data]}}
+  local: {{image: sample:1}}
+volumes: {{data: }}
+"
+        )
+    };
+    let await_status = |status: &str| {
+        wait::until(status, WAIT_TIMEOUT, || {
+            let found = bench.done(&["updates", "--format", "{{.Service}} {{.Status}}"]);
+            wait::that(found.starts_with(&format!("web {status}")) && found.lines().count() == 1, found)
+        });
+    };
+    let version = || bench.exec("web", &["cat", "/version"]);
+    let typo = bench.try_up(&file("{window: Sunnday 03:00}"), &[]);
+    assert!(typo.code != 0 && typo.err.contains("image-updates.window"), "{typo:?}");
+    bench.up(&file("true"));
+    await_status("up to date");
+    bench.exec("web", &["sh", "-c", "echo before > /data/file"]);
+
+    publish("two");
+    bench.up(&file("true"));
+    await_status("available");
+    wait::until("the alert fires", WAIT_TIMEOUT, || {
+        let alerts = bench.gantry().ok("alert ls");
+        wait::that(alerts.contains("ImageUpdateAvailable"), alerts)
+    });
+    assert_eq!(version(), "one");
+
+    let always = file("{window: '@every 2s', duration: 5s}");
+    bench.up(&always);
+    await_status("up to date");
+    assert_eq!(version(), "two");
+    let releases = bench.done(&["releases", "--format", "{{.Number}} {{.State}} {{.Source}}"]);
+    assert!(releases.starts_with("2 current image update: /"), "{releases}");
+    // The old tag on this node must not undo the update, or replace the container.
+    let container = bench.done(&["ps", "-q", "web"]);
+    bench.up(&always);
+    assert_eq!((version().as_str(), bench.done(&["ps", "-q", "web"])), ("two", container));
+
+    bench.exec("web", &["sh", "-c", "echo after > /data/file"]);
+    bench.done(&["rollback", "--with-data", "--yes", "1"]);
+    await_status("skipped");
+    assert_eq!(bench.exec("web", &["cat", "/version", "/data/file"]), "one\nbefore");
+
+    bench.done(&["stop"]);
+    publish("three");
+    await_status("not deployed: release");
+    assert_eq!(bench.done(&["ps", "-q"]), "");
+    bench.up(&file("false"));
+    assert!(bench.compose(&["updates"]).err.contains("image updates are off"));
+}
