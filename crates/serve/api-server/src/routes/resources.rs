@@ -69,10 +69,9 @@ fn redacted(principal: &Principal, kind: &Kind, resource: &RawResource) -> RawRe
     // The digests would allow guessing the contents of the repository's secrets.
     if kind.name == GitRepository::KIND {
         let environments = resource.status.get_mut("Environments").and_then(|it| it.as_array_mut());
-        environments
-            .into_iter()
-            .flatten()
-            .for_each(|it| drop(it.as_object_mut().map(|it| it.remove("Inputs"))));
+        for environment in environments.into_iter().flatten().filter_map(|it| it.as_object_mut()) {
+            environment.retain(|key, _| !matches!(key.as_str(), "Inputs" | "Sources"));
+        }
     }
     // Whoever may read a channel need not be allowed to see all of its events.
     if let Some(status) = resource.status.as_object_mut().filter(|_| kind.name == Channel::KIND) {
