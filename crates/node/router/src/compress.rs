@@ -115,23 +115,24 @@ impl Compress {
             return None;
         }
         let is_eligible = self.is_eligible(status, headers);
-        // A cache replaces its stored `Vary` with that of a 304 response, which has no type to decide by.
-        if (is_eligible || status == StatusCode::NOT_MODIFIED)
-            && !["accept-encoding", "*"].iter().any(|name| has_token(headers, VARY, name))
-        {
+        // A cache replaces its stored headers with those of a 304 response, which has no type to decide by.
+        let is_affected = is_eligible || status == StatusCode::NOT_MODIFIED;
+        if is_affected && !["accept-encoding", "*"].iter().any(|name| has_token(headers, VARY, name)) {
             headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
+        }
+        // A strong validator promises identical bytes (RFC 9110, section 8.8.1).
+        if encoding.is_some()
+            && is_affected
+            && let Some(tag) = headers.get(ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
+            && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
+        {
+            headers.insert(ETAG, weak);
         }
         let encoding = encoding.filter(|_| is_eligible)?;
         let encoder = Encoder::new(encoding).ok()?;
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding.as_str()));
         headers.remove(CONTENT_LENGTH);
         headers.remove(ACCEPT_RANGES);
-        // A strong validator promises identical bytes (RFC 9110, section 8.8.1).
-        if let Some(tag) = headers.get(ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
-            && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
-        {
-            headers.insert(ETAG, weak);
-        }
         Some(Box::new(encoder))
     }
 
@@ -289,6 +290,13 @@ mod tests {
         assert_eq!(apply(None), headers(&format!("{original}|vary: Accept-Encoding")));
         let compressed = "content-type: text/css|etag: W/\"1\"|vary: Accept-Encoding|content-encoding: zstd";
         assert_eq!(apply(Some(Encoding::Zstd)), headers(compressed));
+        let mut unchanged = headers("etag: \"1\"");
+        assert!(
+            Compress::default()
+                .apply(Some(Encoding::Zstd), StatusCode::NOT_MODIFIED, &mut unchanged)
+                .is_none()
+        );
+        assert_eq!(unchanged, headers("etag: W/\"1\"|vary: Accept-Encoding"));
     }
 
     #[test]
