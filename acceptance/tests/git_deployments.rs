@@ -519,7 +519,18 @@ fn browse_with(case: &str, dashboard: &Dashboard, source: &str) {
 }
 
 fn failover(it: &Fixture) {
+    let db = "  db: {image: 'sample:1', command: sleep 600, volumes: ['./conf:/conf:ro'], restart: always}\nvolumes:";
+    it.commit(&[("compose.yaml", &COMPOSE_FILE.replace("\nvolumes:", &format!("\n{db}"))), ("conf", "same")]);
     it.cli().ok(&format!("git add --poll 1s shop {}", it.url));
+    let mounted = |node| {
+        it.nodes
+            .docker(node)
+            .ok("service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Mounts}} shop_db")
+            .split(' ')
+            .nth(1)
+            .map(str::to_owned)
+    };
+    let before = mounted(1).filter(|it| it.starts_with("sha256:")).expect("an image ID");
     let leads = |number: &usize| {
         it.nodes.docker(*number).get("nodes/self").is_ok_and(|node| node["ManagerStatus"]["Leader"] == true)
     };
@@ -542,6 +553,10 @@ fn failover(it: &Fixture) {
     drop(second);
     it.await_on(other, &commit, "deployed");
     it.await_page("shop.test", "two");
+    assert_eq!(mounted(other), Some(before), "the new leader has replaced unchanged files");
+    for node in 1..=3 {
+        assert_eq!(it.nodes.cli(node).ok("compose -p shop run --rm db cat /conf"), "same");
+    }
 }
 
 /// Registers the tests of this area.

@@ -2,11 +2,13 @@
 
 use crate::applications::Fixture;
 use acceptance::cluster::WAIT_TIMEOUT;
-use acceptance::suite::{Case, case};
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
-pub const CASES: &[Case<Fixture>] =
-    &[case("a new image is reported, deployed in the window, and stays rolled back", updates)];
+pub const CASES: &[Case<Fixture>] = &[
+    case("a new image is reported, deployed in the window, and stays rolled back", updates),
+    full("a working image follows one that has failed, and other services stay", after_failure),
+];
 
 fn updates(bench: &Fixture) {
     let (tag, docker) = (format!("{}/moving:1", bench.nodes.registry()), bench.nodes.docker(1));
@@ -77,4 +79,37 @@ volumes: {{data: }}
     assert_eq!(bench.done(&["ps", "-q"]), "");
     bench.up(&file("false"));
     assert!(bench.compose(&["updates"]).err.contains("image updates are off"));
+}
+
+fn after_failure(bench: &Fixture) {
+    let tag = format!("{}/moving:1", bench.nodes.registry());
+    let publish = |command: &str| {
+        let recipe = bench.write("image/Dockerfile", &format!("FROM sample:1\nCMD {command}\n"));
+        bench.gantry().ok(&format!("build -q --push -t {tag} {}", recipe.with_file_name("").display()));
+    };
+    let await_rows = |expected: &str, count: usize| {
+        wait::until(expected, WAIT_TIMEOUT * 2, || {
+            let found = bench.done(&["updates", "--format", "{{.Status}}"]);
+            wait::that(found.matches(expected).count() == count, found)
+        });
+    };
+    publish("sleep 600");
+    bench.up(&format!(
+        "x-gantry: {{image-updates: {{window: '@every 2s', duration: 5s}}}}
+services:
+  web: {{image: '{tag}', restart: always}}
+jobs:
+  report: {{image: '{tag}', triggers: {{manual: true}}}}
+  tool: {{image: sample:1, command: 'true', profiles: [tools], triggers: {{manual: true}}}}
+"
+    ));
+    bench.done(&["run", "tool"]);
+    await_rows("up to date", 2);
+    // The service is rolled back, and the job is not.
+    publish("false");
+    await_rows("skipped: release 2 failed", 2);
+    publish("sleep 700");
+    await_rows("up to date", 2);
+    assert!(bench.done(&["releases", "--format", "{{.Number}} {{.State}}"]).starts_with("3 current"));
+    assert!(bench.gantry().ok("job ls").contains("app_tool"));
 }

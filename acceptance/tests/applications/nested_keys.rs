@@ -315,6 +315,8 @@ jobs:
       schedule: [{cron: '* * * * * *', timezone: Europe/Paris, concurrency: queue, missed_fires: skip}]
 ";
     bench.write("compose.yaml", text);
+    assert!(bench.compose(&["run", "tick"]).err.contains("manual: false"));
+    assert!(!bench.gantry().try_run(["job", "ls"]).out.contains("app_tick"));
     let seed = bench.compose(&["run", "seed"]);
     assert_eq!((seed.code, seed.out.as_str()), (3, "schema\nseed\n"), "{}", seed.err);
     assert_eq!(bench.exec("db", &["echo", "up"]), "up");

@@ -7,6 +7,7 @@ use acceptance::wait;
 
 pub const CASES: &[Case<Fixture>] = &[
     case("a rollback holds when a variable changes, and a failed commit raises an alert", rollback),
+    full("a rollback cancels the build that would undo it", rollback_during_build),
     full("a repository that stays unreachable raises an alert", unreachable),
     full("a commit for another part of a monorepo changes nothing", monorepo),
     full("variables are an env_file, and a secret one reaches only the container", variables),
@@ -48,6 +49,31 @@ fn rollback(it: &Fixture) {
     await_alert(it, "GitDeploymentFailed", false);
 }
 
+fn rollback_during_build(it: &Fixture) {
+    let cli = it.cli();
+    cli.ok(&format!("git add --poll 1s shop {}", it.url));
+    // The tests run for as long as their connection is open, if there is one.
+    let gate = std::net::TcpListener::bind((it.nodes.outside_address(), 0)).expect("listen");
+    gate.set_nonblocking(true).expect("configure the listener");
+    let dockerfile = DOCKERFILE.replace("RUN ", "ARG GATE\nRUN nc $GATE; ");
+    let file = COMPOSE_FILE.replace("build: .", "build: {args: [GATE]}");
+    let bad = it.commit(&[("Dockerfile", &dockerfile), ("compose.yaml", &file), ("page", "bad")]);
+    it.await_state(&bad, "deployed");
+    let address = gate.local_addr().expect("an address");
+    cli.ok_args(&[
+        "git",
+        "update",
+        "-d",
+        "--env",
+        &format!("GATE={} {}", address.ip(), address.port()),
+        "shop",
+    ]);
+    let _open = wait::until("the tests start", WAIT_TIMEOUT, || gate.accept().map_err(|e| e.to_string()));
+    cli.ok("rollback -p shop");
+    it.await_state(&bad, "rolled-back");
+    assert!(cli.ok("git logs shop").contains("canceled by a rollback") && it.page() == "one");
+}
+
 fn unreachable(it: &Fixture) {
     it.cli().ok(&format!("git add --poll 1s shop {}", it.url));
     it.git("branch --move other");
@@ -84,6 +110,18 @@ fn monorepo(it: &Fixture) {
     is_left_alone("in the build context");
     it.await_state(&it.commit(&[("page", "outside the directory")]), "deployed");
     assert_eq!(it.page(), "outside the directory");
+
+    // The rollback of a commit that has failed halfway holds too.
+    let broken = file("..").replace("sleep 600", "'false', restart: always");
+    it.await_failure(&it.commit(&[("a/compose.yaml", &broken), ("page", "bad")]));
+    cli.ok("rollback -p shop");
+    let unrelated = it.commit(&[("b/page", "after the rollback")]);
+    it.await_state(&unrelated, "rolled-back");
+    assert_eq!(it.page(), "outside the directory");
+    let fixed = it.commit(&[("a/compose.yaml", &file(".."))]);
+    it.await_state(&fixed, "deployed");
+    cli.ok("compose -p shop down");
+    it.await_state(&fixed, "replaced");
 }
 
 fn variables(it: &Fixture) {
@@ -103,6 +141,8 @@ fn variables(it: &Fixture) {
         let mut run = cli.command([&["compose"], name, &["run", "--rm", "web", "sh", "-c", script]].concat());
         assert_eq!(wait::stdout(run.current_dir(it.nodes.path(dir))).trim(), expected);
     }
+    let mut list = cli.command(["compose", "ps", "--services"]);
+    assert_eq!(wait::stdout(list.current_dir(it.nodes.path("repositories/shop"))).trim(), "web");
     let mut up = cli.command(["up", "--dry-run", "--env-file", "/dev/null", "-f", "-", "-p", "shop"]);
     let input = it.nodes.path("other.yaml");
     std::fs::write(&input, "services: {web: {image: 'sample:1'}}").expect("write a file");
@@ -125,6 +165,11 @@ fn variables(it: &Fixture) {
         let error = cli.fails("git redeploy shop").err;
         assert!(error.contains(expected) && !error.contains(SECRET), "{error}");
     }
+    let stored = cli.ok("resource inspect git-repository shop");
+    assert!(
+        stored.contains("\"History\"") && !stored.contains("\"Inputs\"") && !stored.contains("\"Sources\""),
+        "{stored}"
+    );
     let files = cli.get("gantry/applications/shop/releases/1/files").expect("the files").to_string();
     let lines = [
         "resource inspect git-repository shop",

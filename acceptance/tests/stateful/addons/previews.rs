@@ -50,7 +50,7 @@ pub fn copies(fixture: &Fixture) {
         assert_eq!(client(fixture, POSTGRES.read, "").expect("the rows").trim(), "production");
         git(&format!("branch --quiet --delete f/{data}"));
         wait::until("nothing of the preview is left", RECOVERY_TIMEOUT, || {
-            let left = ["git ls -aq", "addon ls -q", "volume ls -q", "secret ls", "images"]
+            let left = ["git ls -aq", "addon ls -q", "volume ls -q", "secret ls", "images --all"]
                 .map(|line| gantry.ok(line))
                 .concat();
             wait::that(!left.contains("-preview-") && !left.contains(&preview), left)

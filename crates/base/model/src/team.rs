@@ -19,7 +19,7 @@ pub const CONFINED_LABEL: &str = "gantry.confined";
 /// Label on jobs that run an external scheduler's tasks. Its value names the scheduler.
 pub const SCHEDULER_LABEL: &str = "gantry.scheduler";
 /// Label of a copy of an application's volume. Unlike the others, it does not make `down -v` remove the copy.
-pub(crate) const COPY_APPLICATION_LABEL: &str = "gantry.copy.application";
+pub const COPY_APPLICATION_LABEL: &str = "gantry.copy.application";
 /// The labels that can name the application of a container or a volume.
 pub const APPLICATION_LABELS: [&str; 3] = [LABEL_STACK, LABEL_PROJECT, COPY_APPLICATION_LABEL];
 /// Maximum length of the name of a team or maintenance window.

@@ -3,7 +3,6 @@
 use super::deployment::{Deployments, IfRunning};
 use super::report::Report;
 use super::{grace_period, preview, project};
-use crate::client::{Call, Query, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::event::{Operation, Status};
@@ -11,9 +10,7 @@ use crate::json::JsonPath;
 use gantry_compose::Project;
 use gantry_compose::application::is_generated;
 use gantry_endpoints::applications::{InspectRemoval, RemoveApplication};
-use gantry_model::node::{Node, NodeRole, NodeState};
 use gantry_model::operation_status::OperationState;
-use gantry_model::service::LABEL_STACK;
 use gantry_model::task_volume::ANONYMOUS_LABEL;
 use gantry_resources::application::api::{DeployRequest, ObjectName};
 use gantry_resources::removal::{RemovalProgress, RemovalRequest, VolumePolicy, WaitingFor};
@@ -33,6 +30,8 @@ pub struct Options<'a> {
     pub services: Option<Vec<String>>,
     /// The volumes to remove too.
     pub volumes: VolumePolicy,
+    /// Whether to also remove the data that was set aside, and the application's images.
+    pub purge: bool,
     /// The application's project, if it is known. What it declares as external is kept.
     pub project: Option<&'a Project>,
     /// What to do about a running deployment.
@@ -46,13 +45,14 @@ pub struct Options<'a> {
 /// Starts a removal and follows it. Fails if data remains on a node that is down, or if the removal stops
 /// making progress. The managers continue it in both cases.
 pub async fn run(name: &str, options: Options<'_>, context: &Context) -> Result<()> {
-    let Options { services, volumes, project, if_running, timeout, dry_run } = options;
+    let Options { services, volumes, purge, project, if_running, timeout, dry_run } = options;
     let external = project.into_iter().flat_map(external_objects).collect();
     let declared = project.iter().flat_map(|it| it.volumes.values()).filter(|it| !it.external);
     let (declared_volumes, replace) =
         (declared.map(|it| it.name.clone()).collect(), if_running == IfRunning::Cancel);
     let team = project.and_then(gantry_compose::application::team);
-    let body = RemovalRequest { team, services, volumes, external, declared_volumes, replace, dry_run };
+    let body =
+        RemovalRequest { team, services, volumes, purge, external, declared_volumes, replace, dry_run };
     if dry_run {
         let plan = context.client.call(RemoveApplication { name: name.into(), body }).await?;
         let services = plan.services.into_iter().map(ObjectName::Service);
@@ -107,29 +107,6 @@ pub async fn run(name: &str, options: Options<'_>, context: &Context) -> Result<
              progress, run this command again"
         ))),
     }
-}
-
-/// Removes the images that were built for a removed application, on each node that has a tag of one. Garbage
-/// collection would keep those.
-pub(crate) async fn remove_images(name: &str, context: &Context) -> Result<()> {
-    // An earlier leader may have built some. A user who cannot list the nodes reaches only this one.
-    let nodes: Vec<Node> = context.client.get("/nodes").await.unwrap_or_default();
-    let builders =
-        nodes.iter().filter(|it| it.spec.role == NodeRole::Manager && it.status.state == NodeState::Ready);
-    let mut contexts = Vec::from_iter(builders.map(|it| context.on_node(it.id.as_str())));
-    contexts.extend(contexts.is_empty().then(|| context.clone()));
-    for Context { client, .. } in contexts {
-        let query = Query::new().filters(&[format!("label={LABEL_STACK}={name}")])?;
-        let images: Value = client.json(Call::get("/images/json").query(query)).await?;
-        let tags = images.list("").iter().flat_map(|it| it.list("RepoTags")).filter_map(Value::as_str);
-        for tag in tags.filter(|tag| tag.starts_with(&format!("{name}-"))) {
-            match client.execute(Call::delete(format!("/images/{}", image_path(tag)))).await {
-                Err(error) if !error.is_not_found() => return Err(error),
-                _ => {}
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Returns the objects that a project declares as external, although it may once have created them.

@@ -52,11 +52,11 @@ async fn perform(name: String, action: Action, context: &Context) -> Result<()> 
         Action::Stop => lifecycle(lifecycle::Action::Stop).await,
         Action::Start => lifecycle(lifecycle::Action::Start).await,
         Action::Restart => lifecycle(lifecycle::Action::Restart).await,
-        Action::Down { volumes, images } => {
+        Action::Down { volumes, purge } => {
             let volumes = if volumes { VolumePolicy::All } else { VolumePolicy::Keep };
-            let options = removal::Options { volumes, if_running: IfRunning::Cancel, ..Default::default() };
-            removal::run(&name, options, context).await?;
-            if images { removal::remove_images(&name, context).await } else { Ok(()) }
+            let options =
+                removal::Options { volumes, purge, if_running: IfRunning::Cancel, ..Default::default() };
+            removal::run(&name, options, context).await
         }
         Action::Templates => {
             let entries = catalog::entries(context).await?;

@@ -146,6 +146,10 @@ pub fn observe_releases(environment: &mut Environment, releases: &[(&Release, Re
     };
     environment.deployed_commit =
         releases.iter().rfind(runs).map(|(it, _)| it.commit.clone()).unwrap_or_default();
+    let is_current = matches!(environment.state, State::Deployed | State::Unchanged);
+    if is_current && releases.last().is_none_or(|(it, _)| it.commit.is_empty()) {
+        environment.state = State::Replaced;
+    }
     let Some(((last, state), earlier)) = releases.split_last() else {
         (environment.observed_rollback, environment.inputs) = Default::default();
         return;

@@ -181,8 +181,10 @@ impl Server<'_> {
     async fn endpoint(&self, remote: &Remote<'_>) -> Result<Action> {
         let url = GitUrl::parse(&remote.url).filter(|it| it.scheme != "git").ok_or(LfsError::NoServer)?;
         if let Some(mut ssh) = remote.ssh_command()? {
+            // The URL may be that in `.lfsconfig`, rewritten for the deploy key.
+            let path = url.path.trim_end_matches("/info/lfs");
             let output = remote
-                .run(ssh.args(["git-lfs-authenticate", url.path, "download"]), LIST_TIMEOUT, 1 << 16)
+                .run(ssh.args(["git-lfs-authenticate", path, "download"]), LIST_TIMEOUT, 1 << 16)
                 .await?;
             return serde_json::from_slice(&output).or(Err(LfsError::Response));
         }

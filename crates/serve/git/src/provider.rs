@@ -136,10 +136,12 @@ impl Api<'_> {
 fn status(provider: Provider, environment: &Environment, link: Option<String>) -> Value {
     let name = &environment.application;
     let (state, description) = match (environment.state, provider) {
-        (EnvironmentState::Deployed, _) => ("success", format!("Deployed as {name}")),
-        (EnvironmentState::Unchanged | EnvironmentState::RolledBack, _) => {
-            ("success", format!("Nothing to change in {name}"))
+        (EnvironmentState::Deployed | EnvironmentState::Replaced, _) => {
+            ("success", format!("Deployed as {name}"))
         }
+        // The commit is not at fault, and no provider has a neutral state.
+        (EnvironmentState::RolledBack, _) => ("success", format!("Not deployed: {name} stays rolled back")),
+        (EnvironmentState::Unchanged, _) => ("success", format!("Nothing to change in {name}")),
         (EnvironmentState::Failed, Provider::Gitlab) => ("failed", format!("Run: gantry git logs {name}")),
         (EnvironmentState::Failed, _) => ("failure", format!("Run: gantry git logs {name}")),
         (_, Provider::Gitlab) => ("running", format!("Deploying as {name}")),

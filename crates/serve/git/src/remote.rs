@@ -249,6 +249,20 @@ impl<'a> Remote<'a> {
             "the server does not have the pinned host key. If its key was changed on purpose, set the new one with \
              `gantry git update --host-key`"
                 .to_owned()
+        } else if self.ssh.is_some()
+            && self.has_credentials
+            && let Some((cause, _)) = errors.split_once("fatal: Could not read from remote")
+        {
+            let lines = cause
+                .lines()
+                .map(|line| line.trim_start_matches("error:").trim())
+                .filter(|line| !line.is_empty());
+            let cause = self.printable(&Vec::from_iter(lines).join(" "));
+            format!(
+                "{}. Check the URL, and that the repository has this deploy key: {}",
+                cause.trim_end_matches('.'),
+                self.spec.deploy_key
+            )
         } else {
             self.printable(&errors)
         }
@@ -268,6 +282,27 @@ impl<'a> Remote<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_deploy_key_alone_reads_an_https_submodule_over_ssh() {
+        let spec = GitRepository {
+            url: "git@10.0.0.1:team/shop.git".into(),
+            deploy_key: "KEY".into(),
+            ..GitRepository::default()
+        };
+        let ssh = Ssh::new(&spec, &Default::default()).unwrap();
+        let theme = Remote::new(&spec, None, Some(&ssh))
+            .other("https://10.0.0.1/team/theme.git", true)
+            .await
+            .unwrap();
+        assert_eq!(theme.url, "git@10.0.0.1:team/theme.git");
+        let errors =
+            "error:\nerror: Not authorized.\nerror:\nfatal: Could not read from remote repository.\n";
+        assert_eq!(
+            theme.explain(errors.into()),
+            "Not authorized. Check the URL, and that the repository has this deploy key: KEY"
+        );
+    }
 
     #[tokio::test]
     async fn only_the_own_server_gets_the_token_or_may_be_private() {

@@ -26,7 +26,7 @@ endpoints! {
         application: Option<String>,
     } -> 200 Json<Vec<DistributedImage>>;
 
-    /// Gets a service's image onto this node in the same way as a task would, from other nodes if possible.
+    /// Gets a service's images onto this node in the same way as a task would, from other nodes if possible.
     /// Managers only.
     PullServiceImage: POST "/gantry/services/{id}/pull" {
         /// The name or ID of the service.

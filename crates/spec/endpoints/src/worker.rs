@@ -65,9 +65,9 @@ pub enum Action {
         /// Whether to remove its volumes too.
         #[serde(default)]
         volumes: bool,
-        /// Whether to remove the images that were built for it.
+        /// Whether to remove its images and the data that was set aside, along with the volumes.
         #[serde(default)]
-        images: bool,
+        purge: bool,
     },
     /// Lists the templates of all catalogs.
     Templates,

@@ -35,8 +35,21 @@ pub struct Removal {
     pub containers: Option<Selector>,
     /// The volumes to delete unless something uses them.
     pub volumes: Option<Selector>,
+    /// What else to delete, if nothing is to remain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purge: Option<Purge>,
     /// The mount sources that are known to hold the application's data.
     pub mounted: BTreeSet<String>,
+}
+
+/// What an ordinary removal leaves on the nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Purge {
+    /// The volumes with data that was set aside.
+    pub copies: Selector,
+    /// The images that were built for the application. All tags of one must have the prefix.
+    pub images: Selector,
 }
 
 impl Removal {
@@ -78,8 +91,12 @@ pub struct Selector {
 impl Selector {
     /// Returns whether an object is selected.
     pub fn matches(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
-        self.matches_name(name)
-            && team_of(labels) == team_of(&self.labels)
+        self.matches_name(name) && self.matches_labels(labels)
+    }
+
+    /// Returns whether an object is selected if it has the name.
+    pub fn matches_labels(&self, labels: &BTreeMap<String, String>) -> bool {
+        team_of(labels) == team_of(&self.labels)
             && self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
     }
 
@@ -183,6 +200,8 @@ pub struct NodeCleanup {
     pub containers: Option<Selector>,
     /// The volumes to delete.
     pub volumes: Option<Selector>,
+    /// What else to delete.
+    pub purge: Option<Purge>,
     /// The mount sources with the application's data. Those that are someone else's are reported as kept.
     pub mounted: BTreeSet<String>,
     /// Limits the selection on a node that has been down.
@@ -212,6 +231,9 @@ pub struct RemovalRequest {
     pub services: Option<Vec<String>>,
     /// The volumes to remove too.
     pub volumes: VolumePolicy,
+    /// Whether to also remove the data that restores have set aside, and the unused images that were built for the
+    /// application. Applies only to a whole application with all of its volumes.
+    pub purge: bool,
     /// Objects to keep in any case, such as those that the Compose file declares as external.
     pub external: BTreeSet<ObjectName>,
     /// The volumes that the Compose file declares. They identify data that no service mounts any more.

@@ -382,11 +382,7 @@ impl Files {
 
     /// Returns the project name. No Compose file is required if the name is given explicitly.
     pub async fn name(self, context: &Context) -> Result<String> {
-        match self.clone().find(context).await {
-            Ok((name, _)) => Ok(name),
-            // The files of a Git application may need variables that only the cluster has.
-            Err(error) => self.deployed_release(context).await.map(|(name, _)| name).ok_or(error),
-        }
+        self.find(context).await.map(|(name, _)| name)
     }
 
     /// Returns the application's name and the release that runs, if that takes the place of the Compose
@@ -410,12 +406,15 @@ impl Files {
     /// Returns the project name, along with the project if its Compose files exist.
     async fn find(self, context: &Context) -> Result<(String, Option<Project>)> {
         let given = self.project_name.clone().or_else(|| super::deploy::name_here(&self.file));
-        match (self.load(Vec::new(), context).await, given) {
+        match (self.clone().load(Vec::new(), context).await, given) {
             (Ok(project), _) => Ok((project.name.clone(), Some(project))),
             (Err(Error::Compose(error)), Some(name)) if matches!(error.cause, Cause::NoFile(..)) => {
                 Ok((name, None))
             }
-            (Err(error), _) => Err(error),
+            // The files of a Git application may need variables that only the cluster has.
+            (Err(error), _) => {
+                self.deployed_release(context).await.map(|(name, _)| (name, None)).ok_or(error)
+            }
         }
     }
 }

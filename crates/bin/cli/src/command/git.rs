@@ -457,7 +457,13 @@ fn rows(repositories: &[RawResource], all: bool) -> List {
     for repository in repositories {
         let status = status(repository);
         for it in status.environments.iter().filter(|it| all || it.state != EnvironmentState::Inactive) {
-            let is_branch = it.application == repository.metadata.name;
+            let error = match it.state {
+                _ if it.application == repository.metadata.name && !status.error.is_empty() => {
+                    status.error.replace('\n', "; ")
+                }
+                EnvironmentState::Failed => format!("see `gantry git logs {}`", it.application),
+                _ => String::new(),
+            };
             rows.push([
                 ("Application", it.application.clone()),
                 (
@@ -471,7 +477,7 @@ fn rows(repositories: &[RawResource], all: bool) -> List {
                 ("State", it.state.as_str().to_owned()),
                 ("DeployedCommit", units::short_id(&it.deployed_commit)),
                 ("UpdatedAt", units::ago(Timestamp::now(), it.updated_at.map(|time| time.timestamp()))),
-                ("Error", if is_branch { status.error.replace('\n', "; ") } else { String::new() }),
+                ("Error", error),
             ]);
         }
     }

@@ -4,12 +4,14 @@
 //! reaches all nodes and is kept for a rollback.
 
 use super::inputs::content_id;
-use crate::client::image_path;
+use crate::client::{Query, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::project;
 use gantry_client::build::{self, LocalDockerfile, Options, Source};
 use gantry_compose::Project;
 use gantry_compose::model::{ImageOptions, Mount, MountKind};
+use gantry_endpoints::images::PullServiceImage;
 use gantry_endpoints::worker::Checkout;
 use gantry_model::digest::Digest;
 use gantry_model::service::LABEL_STACK;
@@ -40,6 +42,7 @@ pub(super) fn replace(
 ) -> Result<BTreeMap<String, Files>> {
     let mut images = BTreeMap::new();
     for (key, service) in &mut project.services {
+        let section = if service.triggers.is_some() { "jobs" } else { "services" };
         for mount in service.volumes.iter_mut().filter(|it| it.kind == MountKind::Bind) {
             let mut written = as_written.services.get(key).into_iter().flat_map(|it| &it.volumes);
             let written = written.find(|it| it.target == mount.target).map_or(&mount.source, |it| &it.source);
@@ -49,7 +52,7 @@ pub(super) fn replace(
             }
             let refuse = |reason: &str| {
                 let place = project.locations.prefix(&format!("services.{key}.volumes"));
-                Error::invalid(format!("{place}services.{key}.volumes: cannot mount {written}: {reason}"))
+                Error::invalid(format!("{place}{section}.{key}.volumes: cannot mount {written}: {reason}"))
             };
             if !mount.read_only {
                 return Err(refuse(
@@ -76,6 +79,31 @@ pub(super) fn replace(
     Ok(images)
 }
 
+async fn has_content(image: &str, content_id: &str, context: &Context) -> bool {
+    let found: Result<Value> = context.client.get(format!("/images/{}/json", image_path(image))).await;
+    found.is_ok_and(|it| it["Config"]["Labels"][LABEL_CONTENT] == content_id)
+}
+
+/// Gives `name` to the image that a service mounts now, if that has the content. An earlier leader has built it.
+async fn reuse(project: &Project, name: &str, content_id: &str, context: &Context) -> Result<bool> {
+    for service in project::services(&project.name, context).await? {
+        let wanted = project.services.get(project::key(&service)).into_iter().flat_map(|it| &it.volumes);
+        let targets = Vec::from_iter(wanted.filter(|it| it.source == name).map(|it| &it.target));
+        let spec = project::read_spec(&service)?;
+        let mut mounts = spec.task_template.mounts().iter();
+        let Some(mount) = mounts.find(|it| it.r#type == "image" && targets.contains(&&it.target)) else {
+            continue;
+        };
+        // If no node has it any more, it is built again.
+        drop(context.client.call(PullServiceImage { id: spec.name.clone() }).await);
+        if has_content(&mount.source, content_id, context).await {
+            let path = format!("/images/{}/tag", image_path(&mount.source));
+            return context.client.post(path, Query::new().set("repo", name)).await.map(|()| true);
+        }
+    }
+    Ok(false)
+}
+
 /// Builds the images whose files have changed. Any build could have another ID, and so restart a database.
 pub(super) async fn build(
     project: &Project,
@@ -83,8 +111,7 @@ pub(super) async fn build(
     context: &Context,
 ) -> Result<()> {
     for (name, Files { path, content_id }) in images {
-        let present: Result<Value> = context.client.get(format!("/images/{}/json", image_path(name))).await;
-        if present.is_ok_and(|it| it["Config"]["Labels"][LABEL_CONTENT] == *content_id) {
+        if has_content(name, content_id, context).await || reuse(project, name, content_id, context).await? {
             continue;
         }
         let failed = || Error::io(format!("copy {}", path.display()));

@@ -6,10 +6,11 @@
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::local_host::LocalHost;
-use gantry_compose::model::{FileMount, Secret};
+use gantry_compose::model::{FileMount, Secret, Service};
 use gantry_compose::{Host, LoadedProject, Project, ReadError, Request, Variables};
 use gantry_endpoints::worker::Checkout;
 use gantry_model::secret::ENVIRONMENT_DIR;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The prefix of the variables that configure the loader.
@@ -76,15 +77,25 @@ pub(super) async fn load(request: &Request, checkout: &Checkout, context: &Conte
     crate::remote::with_copies(read, context).await
 }
 
-/// Returns the variables that reach no container, and that none of the loaded files mentions.
+/// Returns the variables that are neither interpolated nor passed on.
 pub(super) fn unused<'c>(project: &Project, checkout: &'c Checkout) -> Vec<&'c String> {
     let texts =
         Vec::from_iter(project.locations.inputs.iter().filter_map(|it| std::fs::read_to_string(it).ok()));
-    let words = || texts.iter().flat_map(|it| it.split(|c: char| c != '_' && !c.is_ascii_alphanumeric()));
+    // `$$NAME` is left to the container, which would have to get the variable from `environment`.
+    let references = texts.iter().flat_map(|it| it.split("$$")).flat_map(|it| it.split('$').skip(1));
+    let interpolated = BTreeSet::from_iter(references.filter_map(|it| {
+        it.trim_start_matches('{').split(|c: char| c != '_' && !c.is_ascii_alphanumeric()).next()
+    }));
+    let is_passed = |name: &String, service: &Service| {
+        service.environment.contains_key(name)
+            || service.build.as_ref().is_some_and(|it| it.args.contains_key(name))
+    };
     let is_used = |name: &String| {
         name.starts_with(LOADER_PREFIX)
-            || project.services.values().any(|it| it.environment.contains_key(name))
-            || words().any(|word| word == name)
+            || interpolated.contains(name.as_str())
+            || project.everyone().any(|it| is_passed(name, it))
+            || project.secrets.values().any(|it| it.environment == *name)
+            || project.configs.values().any(|it| it.environment == *name)
     };
     checkout.variables.keys().chain(checkout.secret_variables.keys()).filter(|name| !is_used(name)).collect()
 }
@@ -211,5 +222,12 @@ mod tests {
         }
         let anchor = "x-env: &env {A: $KEY}\nservices: {web: {image: i, environment: *env}}";
         assert_eq!(prepare(anchor).unwrap().1, ["COLOR"]);
+    }
+
+    #[test]
+    fn a_variable_that_is_only_mentioned_is_unused() {
+        let text =
+            "services: {web: {image: i, command: printenv COLOR $$COLOR}}\nsecrets: {a: {environment: KEY}}";
+        assert_eq!(prepare(text).unwrap().1, ["COLOR"]);
     }
 }

@@ -156,7 +156,10 @@ fn git_deployment(Typed { metadata, spec, status, .. }: Typed<'_, GitRepository>
     let branch = status.environments.iter().find(|it| is_current && it.application == metadata.name);
     let (state, message) = match branch.map(|it| (it.state, it.short_commit())) {
         Some((
-            EnvironmentState::Deployed | EnvironmentState::Unchanged | EnvironmentState::RolledBack,
+            EnvironmentState::Deployed
+            | EnvironmentState::Unchanged
+            | EnvironmentState::RolledBack
+            | EnvironmentState::Replaced,
             _,
         )) => (OperationState::Succeeded, String::new()),
         Some((EnvironmentState::Failed, commit)) => {

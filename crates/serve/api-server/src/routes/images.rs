@@ -27,10 +27,10 @@ use gantry_auth::Principal;
 use gantry_auth::admission::image as admission;
 use gantry_engine::Event;
 use gantry_http_server::{ApiError, Reply, RequestContext, stream};
-use gantry_images::{ContainerUse, Image, PruneOptions, Removed, Store};
+use gantry_images::{ContainerUse, Image, PruneOptions, Pruned, Removed, Store};
 use gantry_model::digest::ImageId;
 use gantry_model::reference::Reference;
-use gantry_rbac::{Kind, Verb};
+use gantry_rbac::{Kind, Labels, Verb};
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -397,19 +397,40 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     let filters = call.query.filters()?.only(&["dangling", "label", "label!", "until"])?;
     let dangling_only = filters.flag("dangling")?.unwrap_or(true);
     let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
+    let is_selected = move |image: &Image, labels: &Labels| {
+        filters.labels(labels) && admission::may_remove(&principal, image, labels)
+    };
+    let pruned = prune_unneeded(&daemon, dangling_only, until, is_selected).await?;
+    let gone: Vec<ImageDeleted> = pruned.removed.into_iter().map(deleted).collect();
+    stream::json(&ImagesPruned {
+        images_deleted: (!gone.is_empty()).then_some(gone),
+        space_reclaimed: pruned.reclaimed,
+    })
+}
+
+/// Removes the selected images that no container uses and no service needs. `is_selected` gets an image's
+/// labels with the team that it has now.
+pub(super) async fn prune_unneeded(
+    daemon: &Daemon,
+    dangling_only: bool,
+    until: Option<Timestamp>,
+    is_selected: impl Fn(&Image, &Labels) -> bool + Send + 'static,
+) -> Result<Pruned, ApiError> {
+    let policy = gantry_auth::policy(&daemon.authorizer)?;
     let engine = daemon.engine.clone();
-    let known = ImageSnapshot::now(&daemon);
-    let listed = blocking(&daemon, |images| Ok(images.list())).await?;
+    let known = ImageSnapshot::now(daemon);
+    let listed = blocking(daemon, |images| Ok(images.list())).await?;
     let asked: BTreeSet<String> = listed.iter().flat_map(|image| image.names()).collect();
     let needed =
         daemon.cluster.users_of(&asked).await.map_err(|error| unknown_users("prune images", &error))?;
-    let pruned = blocking(&daemon, move |images| {
+    let pruned = blocking(daemon, move |images| {
         // An image or tag that appeared after the cluster was queried may belong to a deployment in progress.
         let is_unneeded =
             |image: &Image| image.names().all(|name| asked.contains(&name) && !needed.contains_key(&name));
         let fits = |image: &Image| {
-            let labels = principal.image_labels(image);
-            filters.labels(&labels) && is_unneeded(image) && admission::may_remove(&principal, image, &labels)
+            let labels =
+                policy.image_labels(&image.id.to_string(), gantry_auth::lookup::image_labels(&image.config));
+            is_unneeded(image) && is_selected(image, &labels)
         };
         let old = |image: &Image| until.is_none_or(|until| image.created().is_some_and(|made| made < until));
         let wanted = |image: &Image| !dangling_only && fits(image) && old(image);
@@ -420,12 +441,8 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
         Ok(pruned)
     })
     .await?;
-    known.publish(&daemon, &pruned.removed);
-    let gone: Vec<ImageDeleted> = pruned.removed.into_iter().map(deleted).collect();
-    stream::json(&ImagesPruned {
-        images_deleted: (!gone.is_empty()).then_some(gone),
-        space_reclaimed: pruned.reclaimed,
-    })
+    known.publish(daemon, &pruned.removed);
+    Ok(pruned)
 }
 
 /// Removes extra tags from images that containers are using. If a container was created from a tag, that tag

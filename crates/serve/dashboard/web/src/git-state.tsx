@@ -5,7 +5,7 @@ import { to } from "./route";
 import type { GitEnvironmentState } from "./schema";
 import { Facts, State, usePolled } from "./ui";
 
-const MOODS = { pending: "busy", deploying: "busy", deployed: "good", unchanged: "good", "rolled-back": "off", failed: "bad", inactive: "off" } as const;
+const MOODS = { pending: "busy", deploying: "busy", deployed: "good", unchanged: "good", "rolled-back": "off", replaced: "off", failed: "bad", inactive: "off" } as const;
 
 export const short = (commit: string | undefined) => commit?.slice(0, 12) ?? "";
 

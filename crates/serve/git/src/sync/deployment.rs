@@ -195,8 +195,8 @@ impl Sync<'_> {
                 Some(addon) if addon.is_ready && addon.is_copy == is_copy => continue,
                 // It may have none or a part of its data. It cannot be removed while the preview binds it.
                 Some(_) => {
-                    self.remove_application(principal, preview, false).await?;
-                    self.remove_application(principal, &name, true).await?;
+                    self.remove_application(principal, preview).await?;
+                    self.remove_application(principal, &name).await?;
                 }
                 None => {}
             }
@@ -312,8 +312,8 @@ impl Sync<'_> {
         Ok(if changes.is_empty() { Ok(()) } else { self.term.write(changes).await }?)
     }
 
-    async fn remove_application(&self, principal: &Principal, name: &str, images: bool) -> Result<()> {
-        let (action, output) = (Action::Down { volumes: true, images }, Tail::new(MAX_LOG));
+    async fn remove_application(&self, principal: &Principal, name: &str) -> Result<()> {
+        let (action, output) = (Action::Down { volumes: true, purge: true }, Tail::new(MAX_LOG));
         let removed = run(&self.jail(principal)?, name, action, None, &output).await?;
         removed.map(drop).ok_or_else(|| SyncError::Remove {
             name: name.to_owned(),
@@ -332,12 +332,8 @@ impl Sync<'_> {
             it.addons.values_mut().for_each(|addon| addon.is_ready = false);
         };
         self.update_environment(&name, outdate).await?;
-        // A failure to remove an image must not keep a copy of production's data.
-        if !preview.addons.is_empty() {
-            self.remove_application(principal, &name, false).await?;
-        }
-        for application in preview.addons.values().map(|it| &it.name).chain([&name]) {
-            self.remove_application(principal, application, true).await?;
+        for application in [&name].into_iter().chain(preview.addons.values().map(|it| &it.name)) {
+            self.remove_application(principal, application).await?;
         }
         self.remove_logs(preview.history.iter()).await?;
         let forget = |it: &mut Environment| {

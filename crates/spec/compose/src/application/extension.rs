@@ -205,6 +205,9 @@ pub fn image_updates(project: &Project, notes: &mut Diagnostics) -> Option<Image
             _ => notes.refuse(path, format!("unknown key{}", nearest(key, KEYS))),
         }
     }
+    if !entries.is_empty() && !entries.contains_key("window") {
+        notes.ignore(path, "without a window, new images are only reported");
+    }
     Some(settings)
 }
 

@@ -61,7 +61,8 @@ pub struct Environment {
     pub inputs: Vec<String>,
     /// The latest release after that deployment, or 0 if it has not been looked up yet.
     pub inputs_release: u64,
-    /// The same digests without the variables. A rollback holds for a commit that has one of them.
+    /// The same digests without the variables. A rollback holds for a commit that has one of them. Omitted
+    /// from responses.
     pub sources: Vec<String>,
     /// The add-ons of a preview, by the name of the add-on that each stands for.
     pub addons: BTreeMap<String, OwnAddon>,
@@ -133,6 +134,8 @@ pub enum EnvironmentState {
     Unchanged,
     /// The application was rolled back from the commit.
     RolledBack,
+    /// The commit was deployed, but the application has since been removed or deployed from elsewhere.
+    Replaced,
     /// The checkout, a test, a build or the deployment failed.
     Failed,
     /// The preview has expired, or its branch has not changed since previews were turned on.
@@ -148,6 +151,7 @@ impl EnvironmentState {
             Self::Deployed => "deployed",
             Self::Unchanged => "unchanged",
             Self::RolledBack => "rolled-back",
+            Self::Replaced => "replaced",
             Self::Failed => "failed",
             Self::Inactive => "inactive",
         }

@@ -71,6 +71,7 @@ async fn remove(
         false => IfRunning::Wait,
     };
     let options = Options {
+        purge: false,
         services: Some(arguments.services.clone()).filter(|keys| !keys.is_empty()),
         volumes: if arguments.volumes { VolumePolicy::All } else { VolumePolicy::Keep },
         project: project.as_ref(),

@@ -12,6 +12,7 @@ use crate::session::{self, Streams};
 use crate::table;
 use crate::terminal::{stdin_is_terminal, stdout_is_terminal};
 use clap::Args;
+use gantry_compose::application::service_name;
 use gantry_deploy::project::{self, read_spec};
 use gantry_deploy::up::Options;
 use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer};
@@ -119,15 +120,16 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         None => from_files(&arguments, files, service, context).await?,
     };
     if is_compose_job(&spec) {
-        let order =
+        let needed =
             if arguments.no_deps { Vec::new() } else { needed_jobs(&application, &spec, context).await? };
-        if let Some(job) = order.iter().chain([&spec]).find(|job| job.labels[MANUAL_LABEL] == "false") {
-            return Err(Error::invalid(format!(
-                "cannot run job {}: its triggers have `manual: false`",
-                job.name
-            )));
-        }
-        for job in order {
+        check_manual(
+            needed
+                .iter()
+                .chain([&spec])
+                .filter(|job| job.labels[MANUAL_LABEL] == "false")
+                .map(|job| &job.name),
+        )?;
+        for job in needed {
             job::run::run(job::run::Arguments::new(job.name, false), context).await?;
         }
         if !arguments.changes_container() {
@@ -184,6 +186,13 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
 /// Returns whether a service is an entry of the top-level `jobs` section.
 fn is_compose_job(spec: &ServiceSpec) -> bool {
     spec.labels.contains_key(MANUAL_LABEL)
+}
+
+/// Fails for the first of the jobs that cannot be run manually.
+fn check_manual<'j>(mut refused: impl Iterator<Item = &'j String>) -> Result<()> {
+    refused.next().map_or(Ok(()), |job| {
+        Err(Error::invalid(format!("cannot run job {job}: its triggers have `manual: false`")))
+    })
 }
 
 /// Returns the deployed jobs that `job` depends on, each after its own dependencies.
@@ -251,9 +260,7 @@ async fn from_files(
             (*key == service || !arguments.no_deps)
                 && job.triggers.as_ref().is_some_and(|it| it.manual == Some(false))
         };
-        if let Some((key, _)) = project.services.iter().find(is_refused) {
-            return Err(Error::invalid(format!("cannot run job {key}: its triggers have `manual: false`")));
-        }
+        check_manual(project.services.iter().filter(is_refused).map(|(key, _)| key))?;
         // The managers run a job, so they need its current definition.
         let (name, services) = (project.name.clone(), vec![service.to_owned()]);
         up::deploy(
@@ -262,12 +269,8 @@ async fn from_files(
             context,
         )
         .await?;
-        let deployed = project::services(&name, context).await?;
-        let job = deployed
-            .iter()
-            .find(|it| project::key(it) == service)
-            .ok_or_else(|| Error::invalid(format!("job {service} was removed")))?;
-        return Ok((name, read_spec(job)?));
+        let deployed = context.client.get(format!("/services/{}", service_name(&name, service))).await?;
+        return Ok((name, read_spec(&deployed)?));
     }
     let needs: Vec<String> = project
         .services

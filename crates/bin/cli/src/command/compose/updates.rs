@@ -3,9 +3,11 @@
 use super::Files;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
+use gantry_deploy::{project, releases};
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::image_update::{ImageUpdate, ImageUpdateStatus};
 use gantry_resources::{Resource, from_value};
@@ -31,6 +33,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     };
     let spec: ImageUpdate = from_value(&resource.spec).unwrap_or_default();
     let status: ImageUpdateStatus = from_value(&resource.status).unwrap_or_default();
+    let last = releases::all(&name, context).await?.pop().filter(|it| it.spec.number != status.release);
+    let services = project::services(&name, context).await?;
     let columns = [
         ("SERVICE", "Service"),
         ("IMAGE", "Image"),
@@ -42,10 +46,27 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let mut list = List::new(&columns, "Service");
     let short = |digest: &str| digest.trim_start_matches("sha256:").chars().take(12).collect::<String>();
     for (key, image) in &status.images {
+        // A release that is running or has failed may have changed the image.
+        let service = services.iter().find(|it| project::key(it) == key);
+        let deployed =
+            service.and_then(|it| it.text("Spec.TaskTemplate.ContainerSpec.Image").split_once('@'));
+        let release =
+            last.as_ref().filter(|it| it.spec.image(key).is_some_and(|it| !it.ends_with(&image.current)));
         let state = match image {
+            _ if let Some(release) = release.filter(|it| !it.status.state.is_final()) => {
+                format!("deploying release {}", release.spec.number)
+            }
             _ if status.checked_at.is_none() => "checking".to_owned(),
             it if !it.error.is_empty() => format!("check failed: {}", it.error),
             it if it.available.is_empty() => "up to date".to_owned(),
+            it if let Some(release) = release.filter(|_| it.was_deployed) => {
+                format!(
+                    "skipped: release {} {}: {}",
+                    release.spec.number,
+                    release.status.state.as_str(),
+                    release.status.reason
+                )
+            }
             it if it.was_deployed => "skipped: an earlier release had this image".to_owned(),
             _ if !status.error.is_empty() => format!("not deployed: {}", status.error),
             _ if spec.window.is_empty() => "available".to_owned(),
@@ -54,7 +75,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         list.push([
             ("Service", key.clone()),
             ("Image", image.tag.clone()),
-            ("Current", short(&image.current)),
+            ("Current", short(deployed.map_or(&image.current, |(_, digest)| digest))),
             ("Available", short(&image.available)),
             ("Checked", units::ago(Timestamp::now(), status.checked_at.map(|time| time.timestamp()))),
             ("Status", state.replace(char::is_control, " ")),

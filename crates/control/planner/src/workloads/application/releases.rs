@@ -64,6 +64,10 @@ pub(super) fn record(
         && matches!(status_of(state, *last).state, ReleaseState::Succeeded | ReleaseState::Staged)
     {
         let mut edited = Release { tracked_images: new.tracked_images.clone(), ..last.spec.clone() };
+        // The commit of a deployment that changes nothing runs too.
+        if !new.commit.is_empty() {
+            edited.commit.clone_from(&new.commit);
+        }
         edited.files.compose = new.files.compose.clone().or(edited.files.compose);
         if edited != *last.spec {
             changes.push(Change::replace(last.raw.with_spec(&edited).into()));

@@ -29,5 +29,5 @@ pub(super) async fn pull(daemon: Shared, _: Principal, request: PullServiceImage
     let state = daemon.cluster.state().await?;
     let service = find::service(&state, &request.id).map_err(gantry_cluster::Error::from)?;
     let Some(container) = &service.spec.task_template.container_spec else { return Ok(()) };
-    daemon.puller.ensure_main(container).await.map_err(|error| ApiError::unavailable(chain(&error)))
+    daemon.puller.ensure_all(container).await.map_err(|error| ApiError::unavailable(chain(&error)))
 }

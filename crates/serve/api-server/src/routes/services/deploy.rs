@@ -622,7 +622,7 @@ impl<'a> Admission<'a> {
         {
             wanted.write = Write::Scale(old.id.clone());
         }
-        // A new image must not get more than the old one, whoever deploys it.
+        // Admission lifts this limit for an administrator, but nobody has looked at an updated image.
         let is_confined = |old: &Service| all_labels(&old.spec).any(|(key, _)| key == CONFINED_LABEL);
         if matches!(self.source, Source::Redeploy(_)) && old.is_some_and(is_confined) {
             let container = spec.task_template.container_spec.iter_mut();
@@ -663,9 +663,13 @@ impl<'a> Admission<'a> {
         check_host(self.daemon, spec)?;
         let stored = self.copy.write(spec.clone(), old.map(|old| &old.id))?;
         let (after, warnings) = (&self.copy.state, &mut self.response.warnings);
-        warnings.extend(
-            [without_effect(spec), unknown_labels(spec), validate::service_warnings(after, &stored)].concat(),
-        );
+        // A service that is only stopped or started has had its warnings.
+        if self.source != Source::Services {
+            warnings.extend(
+                [without_effect(spec), unknown_labels(spec), validate::service_warnings(after, &stored)]
+                    .concat(),
+            );
+        }
         warnings.extend(crate::routes::diagnostics::blocked_service_ports(self.daemon, spec));
         let has_same_tasks = |old: &ServiceSpec| {
             !old.is_stopped() && old.task_template == stored.task_template && old.ports() == stored.ports()
@@ -704,7 +708,7 @@ impl<'a> Admission<'a> {
                 .find(|it| is_up_to_date(self.before, stored, it));
             requested.spec.clone_from(released.unwrap_or(stored));
         }
-        let release = request.release_source.map(|source| Release {
+        let mut release = request.release_source.map(|source| Release {
             user: principal.name(),
             source,
             commit: request.release_commit,
@@ -716,10 +720,9 @@ impl<'a> Admission<'a> {
         });
         let redeployed_at =
             matches!(self.source, Source::Redeploy(_)).then(|| self.daemon.cluster.now().into());
-        let release = release.map(|release| Release {
-            refreshed_at: image_updates::refresh_times(self.before, name, &release, redeployed_at),
-            ..release
-        });
+        if let Some(release) = &mut release {
+            release.refreshed_at = image_updates::refresh_times(self.before, name, release, redeployed_at);
+        }
         let image_updates = match (self.source, &release) {
             (Source::Client, Some(_)) => request.image_updates.map_or(Setting::Off, Setting::On),
             _ => Setting::Keep,

@@ -3,6 +3,7 @@
 use super::deploy::{check_name, common_labels, out_of_sequence};
 use super::dry_run::random;
 use crate::daemon::{Daemon, Shared};
+use crate::routes::images::prune_unneeded;
 use crate::routes::jobs::refused;
 use crate::routes::secrets::certificate_user;
 use crate::routes::settings::{missing, state};
@@ -17,9 +18,11 @@ use gantry_engine::{ContainerView, RemoveOptions};
 use gantry_executor::LABEL_SERVICE_ID;
 use gantry_executor::faults::nodes::NodeRequest;
 use gantry_http_server::ApiError;
+use gantry_images::Image;
 use gantry_model::id::ResourceId;
 use gantry_model::secret::DataSpec;
-use gantry_model::team::{TEAM_LABEL, set_team, team_of};
+use gantry_model::task_volume::is_set_aside;
+use gantry_model::team::{COPY_APPLICATION_LABEL, TEAM_LABEL, set_team, team_of};
 use gantry_planner::application::removal::{self, Submission};
 use gantry_planner::application::{self};
 use gantry_planner::history;
@@ -32,8 +35,8 @@ use gantry_resources::Resource as _;
 use gantry_resources::application::api::ObjectName;
 use gantry_resources::application::{Application, LABEL_PROJECT, LABEL_STACK};
 use gantry_resources::removal::{
-    KeptObject, NodeCleanup, NodeCleanupResult, Removal, RemovalProgress, RemovalRequest, RemovalStatus,
-    Selector, VolumePolicy,
+    KeptObject, NodeCleanup, NodeCleanupResult, Purge, Removal, RemovalProgress, RemovalRequest,
+    RemovalStatus, Selector, VolumePolicy,
 };
 use http::Method;
 use std::collections::BTreeSet;
@@ -100,6 +103,7 @@ pub async fn submit(
                 && spec.services.is_empty()
                 && it.spec.containers == spec.containers
                 && (spec.volumes.is_none() || it.spec.volumes == spec.volumes)
+                && (spec.purge.is_none() || it.spec.purge == spec.purge)
                 && spec.networks.is_subset(&it.spec.networks)
                 && spec.secrets.is_subset(&it.spec.secrets)
                 && spec.configs.is_subset(&it.spec.configs)
@@ -177,9 +181,9 @@ fn admit(
         admission::resource(&daemon.authorizer, principal, Verb::Delete, &Resource::service(service))?;
     }
     // Nodes act later, without the client, so its permissions are turned into names and labels.
-    let selector = |kind, separator: char| {
+    let selector = |kind, label: &str, separator: char| {
         let completed = |prefix: String| {
-            let labels = [(LABEL_PROJECT, name), (TEAM_LABEL, &team)];
+            let labels = [(label, name), (TEAM_LABEL, &team)];
             let mut labels = Labels::from(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
             principal.claim(Verb::Delete, kind, &format!("{prefix}*"), &mut labels)?;
             set_team(&mut labels, &team);
@@ -188,9 +192,15 @@ fn admit(
         completed(String::new()).or_else(|_| completed(format!("{name}{separator}")))
     };
     if request.volumes != VolumePolicy::Keep {
-        submission.select_volumes(state, request, selector(Kind::Volume, '_')?);
+        submission.select_volumes(state, request, selector(Kind::Volume, LABEL_PROJECT, '_')?);
     }
-    submission.spec.containers = selector(Kind::Container, '-').ok().filter(|_| submission.is_whole);
+    if request.purge && submission.is_whole && request.volumes == VolumePolicy::All {
+        let copies = selector(Kind::Volume, COPY_APPLICATION_LABEL, '_')?;
+        let images = Selector { prefix: format!("{name}-"), ..selector(Kind::Image, LABEL_STACK, '-')? };
+        submission.spec.purge = Some(Purge { copies, images });
+    }
+    submission.spec.containers =
+        selector(Kind::Container, LABEL_PROJECT, '-').ok().filter(|_| submission.is_whole);
     for selector in submission.spec.containers.iter_mut() {
         selector.labels.insert(LABEL_ONE_OFF.to_owned(), "True".to_owned());
     }
@@ -234,9 +244,14 @@ async fn clean(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<NodeCleanupResu
     let (volumes, mut result) = (&daemon.engine.volumes, NodeCleanupResult::default());
     let Some(selector) = &cleanup.volumes else { return Ok(result) };
     let (all, _) = volumes.list_all(&Default::default()).await?;
+    let is_purged = |name: &str, labels| {
+        is_set_aside(name) && cleanup.purge.as_ref().is_some_and(|it| it.copies.matches(name, labels))
+    };
+    let copies =
+        Vec::from_iter(all.iter().filter(|it| is_purged(&it.name, &it.labels)).map(|it| it.name.clone()));
     let (own, kept) = selector.partition(&cleanup.mounted, all.into_iter().map(|it| (it.name, it.labels)));
     result.kept = kept;
-    for name in own {
+    for name in own.into_iter().chain(copies) {
         let id = volumes.id(&name).await.unwrap_or_default();
         if cleanup
             .snapshot
@@ -259,6 +274,13 @@ async fn clean(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<NodeCleanupResu
         }
     }
     daemon.cluster.report_volumes().await;
+    if let Some(Purge { images, .. }) = cleanup.purge.clone() {
+        let is_selected = move |image: &Image, labels: &Labels| {
+            images.matches_labels(labels) && image.repo_tags.iter().all(|tag| images.matches_name(tag))
+        };
+        let until = cleanup.snapshot.as_ref().map(|it| it.taken_at.timestamp());
+        prune_unneeded(daemon, false, until, is_selected).await?;
+    }
     Ok(result)
 }
 

@@ -145,6 +145,7 @@ impl Remover {
                 services: spec.services.keys().cloned().collect(),
                 containers: spec.containers.clone(),
                 volumes: spec.volumes.clone(),
+                purge: spec.purge.clone(),
                 mounted: spec.mounted.clone(),
                 snapshot,
             },
