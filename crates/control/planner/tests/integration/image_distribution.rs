@@ -269,6 +269,17 @@ fn a_built_image_gets_a_copy_in_another_zone_and_again_after_a_loss() {
 }
 
 #[test]
+fn a_node_that_is_about_to_pull_an_image_gets_the_copy() {
+    let (mut cluster, mut spec) = (Cluster::new(4), replicated("web", 1));
+    set_built(&mut spec, 1);
+    spec.task_template.placement.constraints.push("node.hostname==host4".into());
+    cluster.world.create(spec);
+    cluster.world.settle();
+    cluster.has(1, &[id(1)]);
+    assert_eq!(cluster.advance(), [node(4)]);
+}
+
+#[test]
 fn a_drained_node_hands_its_copies_over() {
     let (mut cluster, _) = built();
     cluster.has(2, &[id(1)]);

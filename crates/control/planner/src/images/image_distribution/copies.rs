@@ -100,7 +100,7 @@ impl Tracker {
         for (spec, _) in usage::specs(state) {
             let Some(container) = &spec.task_template.container_spec else { continue };
             for image in container.images().filter(|image| is_id(image) && needed.insert(*image)) {
-                let Some(node) = self.next_copy(state, image, wanted) else { continue };
+                let Some(node) = self.next_copy(state, &spec.name, image, wanted) else { continue };
                 // With its name, the image is the base for the next version's delta.
                 let name = if image == container.image_id { container.image.clone() } else { String::new() };
                 self.copies.running.insert(image.to_owned(), (node.clone(), name));
@@ -111,8 +111,8 @@ impl Tracker {
         asked
     }
 
-    /// Returns the node that should start to copy an image now, if any.
-    fn next_copy(&self, state: &State, image: &str, wanted: usize) -> Option<NodeId> {
+    /// Returns the node that should start to copy an image of `service` now, if any.
+    fn next_copy(&self, state: &State, service: &str, image: &str, wanted: usize) -> Option<NodeId> {
         let holders: Vec<&Node> = self.lasting_holders(state, image).take(wanted).collect();
         let receivers = self.receivers.get(image).map_or(0, BTreeMap::len);
         if holders.len() + receivers >= wanted
@@ -132,10 +132,19 @@ impl Tracker {
                 && is_lasting(state, node)
                 && !self.copies.failures.contains_key(&(image.to_owned(), node.id.clone()))
         });
+        // The service's own nodes are about to pull the image, but may not have started yet.
+        let tasks = state.service_named(service).into_iter().flat_map(|it| state.tasks_of_service(&it.id));
+        let running: HashSet<&NodeId> =
+            tasks.filter(|task| !task.status.state.is_terminal()).map(|task| &task.node_id).collect();
         // The order is stable, so that a node gets all versions of an image and they share their layers.
         let best = fit.min_by_key(|node| {
             let is_same_zone = holders.iter().any(|holder| holder.zone() == node.zone());
-            (is_same_zone, node.spec.role != NodeRole::Manager, node.is_reserve())
+            (
+                !running.contains(&node.id),
+                is_same_zone,
+                node.spec.role != NodeRole::Manager,
+                node.is_reserve(),
+            )
         })?;
         (self.copies.requests(&best.id).count() < MAX_COPIES_PER_NODE).then(|| best.id.clone())
     }
