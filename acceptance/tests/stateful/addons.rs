@@ -108,18 +108,25 @@ for _, _, body in channel.consume('log', inactivity_timeout=3):
     is_synchronous: true,
 };
 
-/// Runs a command that may take long, and that may build images with Debian's packages.
-fn try_build(fixture: &Fixture, words: &str) -> CommandOutput {
+/// Lets the builds that `run` starts reach the package mirror.
+fn with_proxy<T>(fixture: &Fixture, run: impl FnOnce() -> T) -> T {
     let proxy = Proxy::start(fixture.nodes.outside_address());
     fixture.write(
         "../config.json",
         &json!({"proxies": {"default": {"httpProxy": proxy.to_string()}}}).to_string(),
     );
-    let (gantry, start) = (fixture.gantry(), std::time::Instant::now());
-    let mut command = gantry.command(words.split_whitespace());
-    let output =
-        gantry_linux::process::output_within(command.current_dir(fixture.nodes.path("")), BUILD_TIMEOUT);
+    let result = run();
     fixture.write("../config.json", "{}");
+    result
+}
+
+/// Runs a command that may take long, and that may build images with Debian's packages.
+fn try_build(fixture: &Fixture, words: &str) -> CommandOutput {
+    let (gantry, start) = (fixture.gantry(), std::time::Instant::now());
+    let output = with_proxy(fixture, || {
+        let mut command = gantry.command(words.split_whitespace());
+        gantry_linux::process::output_within(command.current_dir(fixture.nodes.path("")), BUILD_TIMEOUT)
+    });
     println!("gantry {words}: {:.0?}", start.elapsed());
     answer(output.expect("run gantry"))
 }

@@ -2,19 +2,23 @@
 
 use super::{
     POSTGRES, RECOVERY_TIMEOUT, SPARE, Writer, build, client, client_file, create, import_base, place,
-    signal_all, stored, try_build,
+    signal_all, stored, try_build, with_proxy,
 };
 use crate::applications::Fixture;
 use crate::stateful::Members;
 use crate::stateful::backups::Destination;
 use crate::stateful::recovery::await_state_backup;
+use acceptance::children::ChildGuard;
 use acceptance::docker::Docker;
 use acceptance::nodes::Nodes;
 use acceptance::object_store::{self, ObjectStore, Transport};
 use acceptance::wait;
 use gantry_model::member::MemberView;
 use jiff::Timestamp;
+use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
 
 fn sql(gantry: &Docker, addon: &str, statement: &str) -> String {
     gantry.ok_args(&["addon", "connect", addon, "-qAtc", statement])
@@ -168,6 +172,21 @@ pub fn by_name(fixture: &Fixture) {
     assert!(failed.code == 1 && failed.err.contains("has the extension vector"), "{failed:?}");
     assert_eq!(image(), working_image);
     writer.check("after a failed update", true);
+    // An update that has spent minutes on its build does not undo a change from that time.
+    let overtaken = with_proxy(fixture, || {
+        let mut command = gantry.command(["addon", "update", "main", "--rebuild"]);
+        let mut rebuild = ChildGuard(vec![command.stderr(Stdio::piped()).spawn().expect("run gantry")]);
+        let mut lines =
+            BufReader::new(rebuild.0[0].stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+        lines.find(|line| line.contains("RUN ")).expect("a build step");
+        let signal = |signal| kill_process(Pid::from_child(&rebuild.0[0]), signal).expect("a process");
+        signal(Signal::STOP);
+        gantry.ok("addon update main --set memory=600m");
+        signal(Signal::CONT);
+        lines.collect::<Vec<_>>().join("\n")
+    });
+    assert!(overtaken.contains("another command has changed main"), "{overtaken}");
+    assert_eq!(sql(&gantry, "main", "SHOW shared_buffers"), "150MB");
     build(fixture, "addon update main --rebuild");
     assert_ne!(image(), working_image);
 
@@ -182,7 +201,7 @@ pub fn by_name(fixture: &Fixture) {
         "-c",
         "SELECT pg_sleep(600)",
     ]);
-    let mut session = acceptance::children::ChildGuard(vec![session.spawn().expect("run gantry")]);
+    let mut session = ChildGuard(vec![session.spawn().expect("run gantry")]);
     writer.rotate();
     assert!(!wait::finish(&mut session.0[0]).expect("the session ends").status.success());
     gantry.ok(&format!("swarm restore --force {state}"));
@@ -292,6 +311,8 @@ pub fn stale_replica(fixture: &Fixture) {
     let mut writer = start_writer(fixture);
     place(fixture, "addon update --ha main");
     writer.check("with replicas", true);
+    let any_member = r#"psql -Atc 'SELECT 1' "${URL%@*}@$1/app?target_session_attrs=read-write""#;
+    client(fixture, any_member, "postgres-1,postgres-2,postgres-3").expect("the guide's URL works");
     assert!(fixture.gantry().fails("addon update main --set ha=false").err.contains("would lose members"));
     let refused = fixture.gantry().fails("service rollback main_postgres").err;
     assert!(refused.contains("would lose these members: postgres-2, postgres-3"), "{refused}");

@@ -8,7 +8,7 @@ pub mod restore;
 pub mod template;
 
 use crate::context::Context;
-use crate::deployment::IfRunning;
+use crate::deployment::{Deployments, IfRunning};
 use crate::error::{Error, Result};
 use crate::images::ImageOptions;
 use crate::json::JsonPath;
@@ -234,6 +234,10 @@ async fn check_destination(addon: &Addon, context: &Context) -> Result<()> {
 /// Returns to the parameters of `old` after an update has failed. Gantry does not roll a stateful service
 /// back by itself.
 async fn undo(old: &Addon, new: &Addon, has_overlay: bool, context: &Context) -> Result<()> {
+    // Another command has taken over.
+    if Deployments::new(&old.name, context).status().await?.running().is_some() {
+        return Ok(());
+    }
     let (name, now) = (&old.name, inspect(&old.name, context).await?);
     let has_new_version = old.value(VERSION) != new.value(VERSION);
     let is_kept = if now.parameters == old.parameters && has_overlay {
@@ -317,11 +321,26 @@ async fn deploy(addon: &Addon, deployment: Deployment, context: &Context) -> Res
     let images = ImageOptions { keeps_deployed: true, ..ImageOptions::default() };
     // After waiting, the parameters would be those from before the other deployment.
     let if_running = if confirmed { IfRunning::Cancel } else { IfRunning::Fail };
+    // The same holds after the build, which takes minutes.
+    let deployments = Deployments::new(&addon.name, context);
+    let generation = match if_running {
+        _ if project::has_no_cluster(context).await? => None,
+        IfRunning::Cancel => Some(deployments.generation().await?),
+        _ => Some(deployments.idle(if_running).await?),
+    };
     // A deployment of named services records no release, and nobody should roll back to an overlay.
     let services = project.services.keys().filter(|_| extra.contains_key(PREVIOUS_IMAGE)).cloned().collect();
     up::run(
         project,
-        &Options { services, images, regenerate, confirmed, if_running, ..Options::exact(origin) },
+        &Options {
+            services,
+            images,
+            regenerate,
+            confirmed,
+            if_running,
+            generation,
+            ..Options::exact(origin)
+        },
         context,
     )
     .await

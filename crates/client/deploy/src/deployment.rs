@@ -72,7 +72,7 @@ impl<'a> Deployments<'a> {
         self.context.client.call(GetSecretKey { name: self.name.into() }).await
     }
 
-    async fn status(&self) -> Result<ApplicationStatus> {
+    pub(crate) async fn status(&self) -> Result<ApplicationStatus> {
         or_absent(self.context.client.call(InspectApplication { name: self.name.into() }).await)
     }
 

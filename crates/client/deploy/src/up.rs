@@ -61,6 +61,8 @@ pub struct Options {
     pub wait_timeout: Option<u64>,
     /// What to do about a running deployment.
     pub if_running: IfRunning,
+    /// If set, the deployment fails if another one has been submitted after the one with this number.
+    pub generation: Option<u64>,
     /// Whether to only report what would change.
     pub dry_run: bool,
     /// The names of the generated secrets that get new content.
@@ -191,6 +193,11 @@ impl Up<'_> {
             project::services(&name, context),
             resources::check_external(&self.project, context),
         )?;
+        if options.generation.is_some_and(|expected| expected != generation) {
+            return Err(Error::invalid(format!(
+                "another command has changed {name} meanwhile. Run this one again"
+            )));
+        }
         releases::keep_refreshed(&self.project, &options.images, &mut self.facts, &existing, context).await?;
         let removed = resources::lost(&self.project, &existing, options.remove_orphans, context);
         let without_providers = provider::as_before(&self.project, &existing)?;
