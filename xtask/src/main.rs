@@ -51,7 +51,7 @@ const USAGE: &str = "cargo xtask COMMAND
                    default 10000), docker (or its parts docker-pulls, docker-logs, docker-idle), syslog, s3 (or s3-pulls, s3-pushes);
                    only if named: rollout (or its part rollout-time, --count N files in the image),
                    thousand-services (with 5000 tasks), previous-build, previous-idle, previous-logs,
-                   previous-pull and previous-push (compare with the binary at GANTRY_BEFORE)
+                   previous-proxy, previous-pull and previous-push (compare with the binary at GANTRY_BEFORE)
   mutants          Check that the tests fail without each guard against data loss, or only those that are named
   fuzz [TARGET…]   Fuzz the parsers of untrusted input, --seconds N for each target (default 60)";
 

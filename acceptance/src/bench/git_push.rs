@@ -70,7 +70,7 @@ fn push(nodes: &Nodes, cli: &Docker, dir: &Path, command: &str) -> io::Result<Du
 
 /// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
-    let (sides, mut times) = (sides()?, [Vec::new(), Vec::new()]);
+    let (sides, mut rows) = (sides()?, Vec::new());
     let (dir, mut servers) = (sides[0].path("large"), ChildGuard(Vec::new()));
     let before = std::env::var_os("GANTRY_BEFORE").unwrap_or_default();
     let clients = [sides[0].docker(1).by(before.into()), sides[1].cli(1)];
@@ -78,8 +78,10 @@ pub fn run() -> Result<(), String> {
         create_repository(&dir)?;
         for (nodes, cli) in sides.iter().zip(&clients) {
             let address = TcpListener::bind((nodes.outside_address(), 0))?.local_addr()?;
-            let mut daemon = Command::new("git");
-            daemon.args(["daemon", "--export-all", &format!("--base-path={}", sides[0].path("").display())]);
+            // `git daemon` would start this as a child, which outlives it.
+            let programs = wait::stdout(Command::new("git").arg("--exec-path"));
+            let mut daemon = Command::new(Path::new(programs.trim()).join("git-daemon"));
+            daemon.args(["--export-all", &format!("--base-path={}", sides[0].path("").display())]);
             servers.0.push(
                 daemon
                     .args([format!("--listen={}", address.ip()), format!("--port={}", address.port())])
@@ -90,16 +92,23 @@ pub fn run() -> Result<(), String> {
             });
             push(nodes, cli, &dir, &format!("git add --poll 0 large git://{address}/large"))?;
         }
-        for _ in 0..ROUNDS {
-            for ((nodes, cli), times) in sides.iter().zip(&clients).zip(&mut times) {
-                times.push(push(nodes, cli, &dir, "git redeploy large")?);
+        // The first step starts only when the builder has received the whole context.
+        for (case, ignored) in [("all files in the context", ""), ("an empty context", "files")] {
+            std::fs::write(dir.join(".dockerignore"), ignored)?;
+            git(&dir, "add .dockerignore");
+            let mut times = [Vec::new(), Vec::new()];
+            for _ in 0..ROUNDS {
+                for ((nodes, cli), times) in sides.iter().zip(&clients).zip(&mut times) {
+                    times.push(push(nodes, cli, &dir, "git redeploy large")?);
+                }
             }
+            let [before, now] = times.map(|mut times| median_ms(&mut times));
+            rows.push(row(case, before, now));
         }
         Ok(())
     };
     measure().map_err(|error| error.to_string())?;
-    let [before, now] = times.map(|mut times| median_ms(&mut times));
     let case = format!("push to {} MB in {FILES} files, median of {ROUNDS}", FILES * FILE_SIZE / 1_000_000);
-    table(&["case", "before ms", "now ms", "ratio"], &[row(&case, before, now)]);
+    table(&[&case, "before ms", "now ms", "ratio"], &rows);
     Ok(())
 }

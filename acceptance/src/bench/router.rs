@@ -56,7 +56,7 @@ pub fn run(rounds: usize) -> Result<(), String> {
     let certificate = certificate.map_err(|e| e.to_string())?;
     let pem = certificate.pem() + &key.serialize_pem();
     write(&dir.join("site.pem"), &pem)?;
-    let front = router(dir, pem)?;
+    let front = router("GANTRY", dir, [PORTS[0], TLS_PORTS[0]], vec![pem])?;
     let pid = front.0.pid().ok_or("the reverse proxy is not running")?;
     let mut sides = vec![("gantry", PORTS[0]), ("haproxy 3.2, the same headers", PORTS[1])];
     let mut proxies = vec![http2::Proxy { name: "gantry", port: TLS_PORTS[0], pid }];
@@ -78,6 +78,19 @@ pub fn run(rounds: usize) -> Result<(), String> {
     }
     http1(&sides, rounds)?;
     http2::run(&proxies, certificate.der(), rounds)
+}
+
+/// Compares the reverse proxy with that of the `gantry` at `GANTRY_BEFORE`.
+pub fn compare_with_previous(rounds: usize) -> Result<(), String> {
+    let dirs = [tempfile::tempdir(), tempfile::tempdir()];
+    let [dir, other] = dirs
+        .each_ref()
+        .map(|dir| dir.as_ref().map(|it| it.path()).map_err(|e| format!("make a folder: {e}")));
+    let _backend = ChildGuard(vec![nginx(dir.clone()?)?]);
+    let _now = router("GANTRY", dir?, [PORTS[0], TLS_PORTS[0]], Vec::new())?;
+    let _before = router("GANTRY_BEFORE", other?, [PORTS[1], TLS_PORTS[1]], Vec::new())?;
+    listens(SocketAddr::new(BACKEND_IP, BACKEND_PORT))?;
+    http1(&[("gantry", PORTS[0]), ("the older gantry", PORTS[1])], rounds.max(1))
 }
 
 /// Gantry's reverse proxy, which is stopped on drop.
@@ -223,13 +236,19 @@ fn caddy(dir: &Path) -> Result<Child, String> {
     spawn(command.arg("run").current_dir(dir).env_clear().env("HOME", dir))
 }
 
-fn router(dir: &Path, certificate: String) -> Result<RouterGuard, String> {
-    let gantry = std::env::var_os("GANTRY").ok_or("GANTRY names no executable")?;
+/// Starts the executable that the environment variable `variable` names.
+fn router(
+    variable: &str,
+    dir: &Path,
+    [plain, secure]: [u16; 2],
+    certificates: Vec<String>,
+) -> Result<RouterGuard, String> {
+    let gantry = std::env::var_os(variable).ok_or_else(|| format!("{variable} names no executable"))?;
     let config = HttpIngressConfig {
         command: vec![gantry, "router".into()],
         dir: dir.to_owned(),
-        plain: Some(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), PORTS[0])),
-        secure: Some(SocketAddr::from(([127, 0, 0, 1], TLS_PORTS[0]))),
+        plain: Some(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), plain)),
+        secure: Some(SocketAddr::from(([127, 0, 0, 1], secure))),
         access_log: None,
     };
     let id = ServiceId::parse("bench").map_err(|e| e.to_string())?;
@@ -252,7 +271,7 @@ fn router(dir: &Path, certificate: String) -> Result<RouterGuard, String> {
     let front = HttpIngress::new(config);
     front.learn(|wanted| {
         wanted.is_known = true;
-        wanted.certificates = vec![certificate];
+        wanted.certificates = certificates;
         wanted.services.insert(id, service.into());
     });
     front.follow().map_err(|e| gantry_model::error::chain(&e))?;

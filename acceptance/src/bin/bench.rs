@@ -49,6 +49,7 @@ const OPT_IN: &[Bench] = &[
     ("previous-idle", previous_build::idle),
     ("previous-logs", acceptance::bench::log_search::run),
     ("previous-push", acceptance::bench::git_push::run),
+    ("previous-proxy", || router::compare_with_previous(count(router::DEFAULT_ROUNDS)?)),
     ("previous-pull", previous_build::large_pull),
     ("rollout", || rollout::run(count(rollout::DEFAULT_FILES)?)),
     ("rollout-time", || rollout::time(count(rollout::DEFAULT_FILES)?)),

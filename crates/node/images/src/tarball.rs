@@ -470,9 +470,8 @@ impl Header<'_> {
             let spaces = |(index, byte): (usize, &u8)| if (148..156).contains(&index) { b' ' } else { *byte };
             self.block.iter().enumerate().map(spaces)
         };
-        let unsigned: i64 = bytes().map(i64::from).sum();
-        let signed: i64 = bytes().map(|byte| i64::from(byte.cast_signed())).sum();
-        Ok(stored == unsigned || stored == signed)
+        let signed = || bytes().map(|byte| i64::from(byte.cast_signed())).sum::<i64>();
+        Ok(stored == bytes().map(i64::from).sum::<i64>() || stored == signed())
     }
 
     fn path(&self) -> Vec<u8> {
