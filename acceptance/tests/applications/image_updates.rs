@@ -2,12 +2,17 @@
 
 use crate::applications::Fixture;
 use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::private_registry::{self, PrivateRegistry};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
 
 pub const CASES: &[Case<Fixture>] = &[
     case("a new image is reported, deployed in the window, and stays rolled back", updates),
     full("a working image follows one that has failed, and other services stay", after_failure),
+    full("an unchanged service gets new registry credentials without a restart", new_credentials),
 ];
 
 fn updates(bench: &Fixture) {
@@ -112,4 +117,39 @@ jobs:
     await_rows("up to date", 2);
     assert!(bench.done(&["releases", "--format", "{{.Number}} {{.State}}"]).starts_with("3 current"));
     assert!(bench.gantry().ok("job ls").contains("app_tool"));
+    assert!(bench.done(&["rollback", "--dry-run"]).starts_with("roll back to release 1"));
+    bench.done(&["rollback"]);
+    assert!(bench.gantry().ok("job ls").contains("app_tool"));
+    await_rows("skipped", 2);
+    wait::until("no alert recommends the image", WAIT_TIMEOUT, || {
+        let alerts = bench.gantry().ok("alert ls");
+        wait::that(!alerts.contains("ImageUpdateAvailable"), alerts)
+    });
+}
+
+fn new_credentials(bench: &Fixture) {
+    let registry = PrivateRegistry::start(&bench.nodes, 5443);
+    registry.trust();
+    let (tag, file) = (registry.image("private"), bench.nodes.path("app/compose.yaml"));
+    let with_password = |password: &str| {
+        let auths = json!({"auths": {&registry.host: {"auth": STANDARD.encode(format!("anna:{password}"))}}});
+        bench.gantry().with("DOCKER_AUTH_CONFIG", auths.to_string())
+    };
+    bench.gantry().ok(&format!("tag sample:1 {tag}"));
+    with_password(private_registry::PASSWORD).ok(&format!("push {tag}"));
+    bench.write(
+        "compose.yaml",
+        &format!("x-gantry: {{image-updates: true}}\nservices: {{web: {{image: '{tag}'}}}}"),
+    );
+    let containers = [("expired", "check failed"), (private_registry::PASSWORD, "up to date")].map(
+        |(password, status)| {
+            with_password(password).ok(&format!("up -f {}", file.display()));
+            wait::until(status, WAIT_TIMEOUT, || {
+                let found = bench.done(&["updates", "--format", "{{.Status}}"]);
+                wait::that(found.starts_with(status), found)
+            });
+            bench.done(&["ps", "-q"])
+        },
+    );
+    assert_eq!(containers[0], containers[1]);
 }

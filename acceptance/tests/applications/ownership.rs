@@ -18,6 +18,7 @@ pub const CASES: &[Case<Fixture>] = &[
 /// Cases for three managers.
 pub const CLUSTER_CASES: &[Case<Fixture>] = &[
     full("a removal outlives its client and the leader, and waits for a node that is down", killed),
+    full("a purge removes the data that was set aside, also on a node that was down", purge),
     full("another application's volume on another node is a conflict", foreign_volume_elsewhere),
     full("a rollback outlives its client and the leader", |it| killed_during(it, "rollback 1")),
     full("a restart outlives its client and the leader", |it| killed_during(it, "restart")),
@@ -251,6 +252,32 @@ secrets: {{word: {{environment: PATH}}}}",
     });
     assert_eq!(cli.ok("service ls --format {{.Name}}"), "app_slow");
     assert!(!cli.ok("network ls -q --filter name=app_default").is_empty());
+}
+
+fn purge(fixture: &Fixture) {
+    let nodes = &fixture.nodes;
+    let place = format!("deploy: {{placement: {{constraints: [node.hostname == {}]}}}}", nodes.hostname(3));
+    for version in [1, 2] {
+        fixture.up(&format!(
+            "x-gantry: {{snapshot: true}}
+services: {{db: {{image: sample:1, volumes: ['data:/data'], environment: [V={version}], {place}}}}}
+volumes: {{data: {{}}}}"
+        ));
+    }
+    fixture.done(&["rollback", "--with-data", "--yes"]);
+    assert!(nodes.docker(3).ok("volume ls -q").contains("app_data.replaced-"));
+    nodes.kill_daemon(3);
+    wait::until("the node is down", WAIT_TIMEOUT * 2, || {
+        let all = nodes.docker(1).try_run(["node", "ls"]).out;
+        wait::that(all.contains("Down"), all)
+    });
+    let request = serde_json::json!({"Volumes": "all", "Purge": true});
+    nodes.docker(1).call("POST", "gantry/applications/app/down", &request).expect("start the removal");
+    nodes.start_daemon(3);
+    wait::until("the volumes are gone", WAIT_TIMEOUT * 2, || {
+        let left = nodes.docker(3).ok("volume ls -q");
+        wait::that(!left.lines().any(|it| it == "app_data" || it.contains(".replaced-")), left)
+    });
 }
 
 fn foreign_volume_elsewhere(fixture: &Fixture) {

@@ -38,6 +38,8 @@ pub struct ImageUpdateStatus {
     pub release: u64,
     /// The images that follow a tag, by service key.
     pub images: BTreeMap<String, CheckedImage>,
+    /// Since when every check has failed for some tag.
+    pub failing_since: Option<Time>,
     /// When a deployment was last attempted.
     pub attempted_at: Option<Time>,
     /// Why that deployment did not start. Empty if it did.

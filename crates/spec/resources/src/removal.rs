@@ -48,7 +48,7 @@ pub struct Removal {
 pub struct Purge {
     /// The volumes with data that was set aside.
     pub copies: Selector,
-    /// The images that were built for the application. All tags of one must have the prefix.
+    /// The images that were built for the application. One that has any other tag stays.
     pub images: Selector,
 }
 
@@ -91,12 +91,8 @@ pub struct Selector {
 impl Selector {
     /// Returns whether an object is selected.
     pub fn matches(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
-        self.matches_name(name) && self.matches_labels(labels)
-    }
-
-    /// Returns whether an object is selected if it has the name.
-    pub fn matches_labels(&self, labels: &BTreeMap<String, String>) -> bool {
-        team_of(labels) == team_of(&self.labels)
+        self.matches_name(name)
+            && team_of(labels) == team_of(&self.labels)
             && self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
     }
 

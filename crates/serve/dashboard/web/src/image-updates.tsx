@@ -8,8 +8,9 @@ export default function ImageUpdates({ application }: { application: string }) {
   const [all] = usePolled(() => read("here", "ListImageUpdateResources", {}).catch(() => []), 15_000, application);
   const own = all?.find((one) => one.Metadata.Name === application);
   const images = Object.values(own?.Status?.Images ?? {});
-  const tags = new Set(images.filter((one) => one.Available).map((one) => one.Tag));
-  const isPlanned = own?.Spec.Window && !own.Status?.Error && images.some((one) => one.Available && !one.WasDeployed);
+  const tags = new Set(images.filter((one) => one.Available && !one.WasDeployed).map((one) => one.Tag));
+  const skipped = new Set(images.filter((one) => one.Available && one.WasDeployed).map((one) => one.Tag));
+  const isPlanned = own?.Spec.Window && !own.Status?.Error;
   const failed = images.find((one) => one.Error);
   return (
     <>
@@ -20,6 +21,7 @@ export default function ImageUpdates({ application }: { application: string }) {
           {own?.Status?.Error && ` They were not deployed: ${own.Status.Error}.`} To deploy them now, click Pull and redeploy.
         </p>
       )}
+      {skipped.size > 0 && <p class="banner">The newest images of these tags have failed or were rolled back, and are skipped: {[...skipped].join(", ")}.</p>}
       {failed && <p class="banner">The tag {failed.Tag} cannot be checked: {failed.Error}</p>}
     </>
   );

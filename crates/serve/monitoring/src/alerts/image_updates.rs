@@ -4,16 +4,17 @@ use super::{Alert, Severity};
 use gantry_planner::State;
 use gantry_planner::application::image_updates::failed_release;
 use gantry_resources::image_update::ImageUpdate;
+use jiff::SignedDuration;
 use std::collections::BTreeSet;
 
-/// How long the checks must have failed, in seconds. That covers a retry.
-const PENDING_SECS: u64 = 65 * 60;
+/// How long the checks must have failed. A pending alert would keep a new leader's alerts unsettled that long.
+const FAILURE_PERIOD: SignedDuration = SignedDuration::from_hours(1);
 
 pub fn evaluate(state: &State) -> impl Iterator<Item = Alert> {
     state.resources().all::<ImageUpdate>().flat_map(|update| {
         let (name, status) = (&update.metadata.name, update.status);
         let details = format!("For details, run `gantry compose -p {name} updates`");
-        let new = status.images.values().filter(|it| !it.available.is_empty());
+        let new = status.images.values().filter(|it| !it.available.is_empty() && !it.was_deployed);
         let tags = Vec::from_iter(BTreeSet::from_iter(new.map(|it| it.tag.as_str()))).join(", ");
         let available = (!tags.is_empty()).then(|| {
             Alert::new("ImageUpdateAvailable", Severity::Warning, name)
@@ -23,7 +24,11 @@ pub fn evaluate(state: &State) -> impl Iterator<Item = Alert> {
         let failure = |summary: String| {
             Alert::new("ImageUpdateFails", Severity::Warning, name).summary(summary).advice(details.clone())
         };
-        let failed = match status.images.values().find(|it| !it.error.is_empty()) {
+        let period = status.failing_since.zip(status.checked_at);
+        let is_lasting = period.is_some_and(|(first, last)| {
+            last.timestamp().duration_since(first.timestamp()) >= FAILURE_PERIOD
+        });
+        let failed = match status.images.values().find(|it| is_lasting && !it.error.is_empty()) {
             _ if !status.error.is_empty() => Some(failure(format!(
                 "The new images of {name} were not deployed: {}.",
                 status.error.trim_end_matches('.')
@@ -33,14 +38,11 @@ pub fn evaluate(state: &State) -> impl Iterator<Item = Alert> {
                 release.spec.number,
                 release.status.reason.trim_end_matches('.')
             ))),
-            Some(image) => Some(
-                failure(format!(
-                    "The tag {} of {name} cannot be checked: {}.",
-                    image.tag,
-                    image.error.trim_end_matches('.')
-                ))
-                .after(PENDING_SECS),
-            ),
+            Some(image) => Some(failure(format!(
+                "The tag {} of {name} cannot be checked: {}.",
+                image.tag,
+                image.error.trim_end_matches('.')
+            ))),
             None => None,
         };
         available.into_iter().chain(failed).map(move |alert| alert.owned_by(&update.metadata.labels))

@@ -20,7 +20,7 @@ use gantry_model::id::{ResourceId, ServiceId};
 use gantry_model::node::Node;
 use gantry_model::operation_status::OperationState;
 use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
-use gantry_model::task::TaskState;
+use gantry_model::task::{Task, TaskState};
 use gantry_rbac::record::{RecordType, User};
 use gantry_resources::Resource as _;
 use gantry_resources::application::{
@@ -411,7 +411,7 @@ impl Step<'_> {
                     {
                         self.status.changed.insert(key.to_owned());
                     }
-                    return Ok(());
+                    return self.renew_credentials(&old, &wanted.spec);
                 }
                 // Carry the counter over: Compose files do not contain it, and changing it replaces all
                 // tasks.
@@ -435,6 +435,23 @@ impl Step<'_> {
         self.status.applied.insert(key.to_owned());
         self.status.changed.insert(key.to_owned());
         Ok(())
+    }
+
+    /// Gives an unchanged service new registry credentials for its later tasks, and keeps the running ones.
+    fn renew_credentials(&mut self, old: &Service, wanted: &ServiceSpec) -> Result<(), ValidationError> {
+        let credentials = |spec: &ServiceSpec| spec.task_template.container_spec.as_ref()?.pull_auth.clone();
+        let Some(new) = credentials(wanted).filter(|new| credentials(&old.spec).as_ref() != Some(new)) else {
+            return Ok(());
+        };
+        // A task of another version counts as current only while it has the same template.
+        let is_other =
+            |task: &Arc<Task>| task.spec_version != old.spec_version && !task.status.state.is_terminal();
+        if old.staged_update.is_some() || self.state.tasks_of_service(&old.id).any(is_other) {
+            return Ok(());
+        }
+        let mut service = Box::new(old.clone());
+        service.spec.task_template.container_spec.iter_mut().for_each(|it| it.pull_auth = Some(new.clone()));
+        self.push(Change::replace(Object::Service(service)))
     }
 
     fn create(&mut self, spec: ServiceSpec) -> Result<(), ValidationError> {

@@ -172,6 +172,16 @@ pub fn find_release<'s>(state: &'s State, name: &str, number: Option<u64>) -> Re
     })
 }
 
+fn has_service(release: &Release, service: &Service) -> bool {
+    release.services.values().any(|it| it.name == service.spec.name)
+}
+
+/// Returns whether a service outside `release` is no change to it: an orphan or a service of another profile
+/// that was there before, or a job, which `compose run` creates on demand.
+fn is_unrelated(service: &Service, release: Typed<'_, Release>) -> bool {
+    service.created_at < release.metadata.created_at || is_transient(&service.spec)
+}
+
 /// Returns whether `release` succeeded, the services still match it, and no update has been attempted since.
 fn is_intact(state: &State, name: &str, release: Typed<'_, Release>) -> bool {
     let was_rolled_back = |service: &Service| {
@@ -186,13 +196,13 @@ fn is_intact(state: &State, name: &str, release: Typed<'_, Release>) -> bool {
             .is_some_and(|it| is_up_to_date(state, &it.spec, spec) && !was_rolled_back(it))
     };
     release.status.state == ReleaseState::Succeeded
-        && super::services(state, name).count() == release.spec.services.len()
+        && super::services(state, name).all(|it| has_service(release.spec, it) || is_unrelated(it, release))
         && release.spec.services.values().all(runs)
 }
 
 /// Returns the deployment that records and runs `release` again.
 ///
-/// Services that are not part of the release are normally removed at the end of the deployment. A service
+/// Services that were added after the release are normally removed at the end of the deployment. A service
 /// that publishes a port needed by the release is removed at the start instead.
 pub fn restore(state: &State, name: &str, release: &Release) -> DeployRequest {
     let mut source = format!("release {}: {}", release.number, original_source(&release.source));
@@ -210,9 +220,17 @@ pub fn restore(state: &State, name: &str, release: &Release) -> DeployRequest {
     let is_needed = |port: u16| {
         port > 0 && release.services.values().flat_map(ServiceSpec::ports).any(|it| it.published_port == port)
     };
-    let is_released = |service: &Service| release.services.values().any(|it| it.name == service.spec.name);
-    for service in super::services(state, name).filter(|service| !is_released(service)) {
+    let all = releases(state, name);
+    for service in super::services(state, name).filter(|service| !has_service(release, service)) {
         let has_port = service.endpoint.ports.iter().any(|port| is_needed(port.published_port));
+        let was_added =
+            |it: &Typed<'_, Release>| it.spec.number > release.number && has_service(it.spec, service);
+        let is_unrelated =
+            all.iter().any(|it| it.spec.number == release.number && is_unrelated(service, *it));
+        if is_unrelated && !has_port && !all.iter().any(was_added) {
+            request.other_services.insert(service.spec.name.clone());
+            continue;
+        }
         let list = if has_port { &mut request.remove_first } else { &mut request.remove_last };
         list.push(service.spec.name.clone());
     }

@@ -644,6 +644,9 @@ impl<'a> Admission<'a> {
             }
             Some(_) => ServiceChange::Keep,
         };
+        // The credentials replace those of an unchanged service too.
+        let may_update = |old: &Service| self.principal.may(&Resource::service(old).operation(Verb::Update));
+        let credentials = credentials.filter(|_| protected.is_none_or(may_update));
         spec.task_template.container_spec.iter_mut().for_each(|it| it.pull_auth.clone_from(&credentials));
         references::pin(&self.copy.state, spec);
         self.response.services.insert(key.to_owned(), change);

@@ -121,6 +121,8 @@ async fn run(daemon: &Daemon, state: &State, name: &str, due: Due) -> gantry_clu
             old.into_iter()
                 .for_each(|old| *image = CheckedImage { error: image.error.clone(), ..old.clone() });
         }
+        let has_failed = status.images.values().any(|image| !image.error.is_empty());
+        status.failing_since = status.failing_since.or(Some(now.into())).filter(|_| has_failed);
         (status.checked_at, status.release) = (Some(now.into()), release.number);
         if status.images.values().all(|image| image.available.is_empty()) {
             status.error.clear();

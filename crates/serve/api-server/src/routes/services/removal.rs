@@ -14,7 +14,7 @@ use gantry_auth::{Principal, admission};
 use gantry_cluster::ErrorKind;
 use gantry_endpoints::applications::{InspectRemoval, RemoveApplication};
 use gantry_endpoints::internal::CleanUpNode;
-use gantry_engine::{ContainerView, RemoveOptions};
+use gantry_engine::{ContainerView, RemoveOptions, VolumeView};
 use gantry_executor::LABEL_SERVICE_ID;
 use gantry_executor::faults::nodes::NodeRequest;
 use gantry_http_server::ApiError;
@@ -196,7 +196,7 @@ fn admit(
     }
     if request.purge && submission.is_whole && request.volumes == VolumePolicy::All {
         let copies = selector(Kind::Volume, COPY_APPLICATION_LABEL, '_')?;
-        let images = Selector { prefix: format!("{name}-"), ..selector(Kind::Image, LABEL_STACK, '-')? };
+        let images = selector(Kind::Image, LABEL_STACK, '-')?;
         submission.spec.purge = Some(Purge { copies, images });
     }
     submission.spec.containers =
@@ -244,11 +244,14 @@ async fn clean(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<NodeCleanupResu
     let (volumes, mut result) = (&daemon.engine.volumes, NodeCleanupResult::default());
     let Some(selector) = &cleanup.volumes else { return Ok(result) };
     let (all, _) = volumes.list_all(&Default::default()).await?;
-    let is_purged = |name: &str, labels| {
-        is_set_aside(name) && cleanup.purge.as_ref().is_some_and(|it| it.copies.matches(name, labels))
+    // The managers know no names of copies, so a node that has been down goes by their age.
+    let until = cleanup.snapshot.as_ref().map(|it| it.taken_at.timestamp());
+    let is_purged = |it: &VolumeView| {
+        is_set_aside(&it.name)
+            && cleanup.purge.as_ref().is_some_and(|purge| purge.copies.matches(&it.name, &it.labels))
+            && until.is_none_or(|until| it.created <= until)
     };
-    let copies =
-        Vec::from_iter(all.iter().filter(|it| is_purged(&it.name, &it.labels)).map(|it| it.name.clone()));
+    let copies = Vec::from_iter(all.iter().filter(|it| is_purged(it)).map(|it| it.name.clone()));
     let (own, kept) = selector.partition(&cleanup.mounted, all.into_iter().map(|it| (it.name, it.labels)));
     result.kept = kept;
     for name in own.into_iter().chain(copies) {
@@ -256,6 +259,7 @@ async fn clean(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<NodeCleanupResu
         if cleanup
             .snapshot
             .as_ref()
+            .filter(|_| !is_set_aside(&name))
             .is_some_and(|it| it.volumes.get(&name).is_none_or(|known| !known.is_empty() && *known != id))
         {
             continue;
@@ -275,10 +279,12 @@ async fn clean(daemon: &Daemon, cleanup: &NodeCleanup) -> Result<NodeCleanupResu
     }
     daemon.cluster.report_volumes().await;
     if let Some(Purge { images, .. }) = cleanup.purge.clone() {
+        let own = format!("{}-", images.labels.get(LABEL_STACK).map_or("", String::as_str));
         let is_selected = move |image: &Image, labels: &Labels| {
-            images.matches_labels(labels) && image.repo_tags.iter().all(|tag| images.matches_name(tag))
+            // A permission for some names does not cover an image without one.
+            let name = image.repo_tags.first().map_or("", String::as_str);
+            images.matches(name, labels) && image.repo_tags.iter().all(|tag| tag.starts_with(&own))
         };
-        let until = cleanup.snapshot.as_ref().map(|it| it.taken_at.timestamp());
         prune_unneeded(daemon, false, until, is_selected).await?;
     }
     Ok(result)
