@@ -219,10 +219,9 @@ async fn check_unchanged(addon: &Addon, context: &Context) -> Result<()> {
 async fn check_destination(addon: &Addon, context: &Context) -> Result<()> {
     let config = context.client.get::<serde_json::Value>("/gantry/resources/backup-config/default");
     let is_missing = addon.has(BACKUP)
-        && match config.await {
-            Err(Error::Daemon { status: 503, .. }) => project::has_no_cluster(context).await?,
-            found => found.is_err_and(|error| error.is_not_found()),
-        };
+        && project::if_in_cluster(config.await, context)
+            .await
+            .map_or_else(|it| it.is_not_found(), |it| it.is_none());
     match is_missing {
         true => {
             Err(Error::invalid("cannot enable backups without a destination. Run `gantry backup init` first"))
@@ -323,11 +322,9 @@ async fn deploy(addon: &Addon, deployment: Deployment, context: &Context) -> Res
     let if_running = if confirmed { IfRunning::Cancel } else { IfRunning::Fail };
     // The same holds after the build, which takes minutes.
     let deployments = Deployments::new(&addon.name, context);
-    let generation = match if_running {
-        _ if project::has_no_cluster(context).await? => None,
-        IfRunning::Cancel => Some(deployments.generation().await?),
-        _ => Some(deployments.idle(if_running).await?),
-    };
+    let generation =
+        if confirmed { deployments.generation().await } else { deployments.idle(if_running).await };
+    let generation = project::if_in_cluster(generation, context).await?;
     // A deployment of named services records no release, and nobody should roll back to an overlay.
     let services = project.services.keys().filter(|_| extra.contains_key(PREVIOUS_IMAGE)).cloned().collect();
     up::run(

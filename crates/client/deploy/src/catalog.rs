@@ -3,7 +3,7 @@
 mod install;
 mod source;
 
-use super::project::{ensure_cluster, has_no_cluster};
+use super::project::{ensure_cluster, if_in_cluster};
 use crate::addon::{self, template::TEMPLATES};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -73,10 +73,8 @@ pub async fn add(name: String, source: &str, context: &Context) -> Result<()> {
 
 /// Returns the built-in templates, followed by the valid ones of all catalogs.
 pub async fn entries(context: &Context) -> Result<Vec<Entry>> {
-    let catalogs = match context.client.resources(Stored::KIND, &[]).await {
-        Err(Error::Daemon { status: 503, .. }) if has_no_cluster(context).await? => Vec::new(),
-        other => other?,
-    };
+    let catalogs =
+        if_in_cluster(context.client.resources(Stored::KIND, &[]).await, context).await?.unwrap_or_default();
     let mut entries = TEMPLATES.iter().map(|(name, _)| built_in(name)).collect::<Result<Vec<_>>>()?;
     for catalog in catalogs {
         for (name, file) in from_value::<Stored>(&catalog.spec).map(|it| it.templates).unwrap_or_default() {

@@ -249,17 +249,24 @@ pub fn key(service: &Value) -> &str {
     named.and_then(Value::as_str).unwrap_or_else(|| service.text("Spec.Name"))
 }
 
-/// Returns whether the node has never run an application, or has since left its cluster.
-pub async fn has_no_cluster(context: &Context) -> Result<bool> {
-    Ok(context.client.get::<Value>("/info").await?.text("Swarm.LocalNodeState") == "inactive")
+/// Turns the response to a request for the cluster's state into `None` if the node has no cluster.
+///
+/// Docker's `LocalNodeState` cannot tell that alone: it is also `inactive` on a single server with
+/// applications.
+pub async fn if_in_cluster<T>(response: Result<T>, context: &Context) -> Result<Option<T>> {
+    match response {
+        Err(Error::Daemon { status: 503, .. })
+            if info(context).await?.text("Swarm.LocalNodeState") == "inactive" =>
+        {
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
 }
 
 /// Returns the `wanted` services of an application, or all of them if `wanted` is empty.
 pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<Vec<Value>> {
-    let mut services = match services(name, context).await {
-        Err(Error::Daemon { status: 503, .. }) if has_no_cluster(context).await? => Vec::new(),
-        other => other?,
-    };
+    let mut services = if_in_cluster(services(name, context).await, context).await?.unwrap_or_default();
     if let Some(unknown) = wanted.iter().find(|wanted| !services.iter().any(|known| key(known) == **wanted)) {
         return Err(Error::invalid(format!("application {name} has no service {unknown}")));
     }

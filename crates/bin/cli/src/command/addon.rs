@@ -187,12 +187,8 @@ impl Addon {
                 Ok(())
             }
             Self::Ls { listing } => {
-                let all = match context.client.call(ListAddons {}).await {
-                    Err(Error::Daemon { status: 503, .. }) if project::has_no_cluster(context).await? => {
-                        Vec::new()
-                    }
-                    all => all?,
-                };
+                let all = context.client.call(ListAddons {}).await;
+                let all = project::if_in_cluster(all, context).await?.unwrap_or_default();
                 list(&all).print(&listing.shape())
             }
             Self::Restore { time, replace: false, parameters, source, target, .. } => {

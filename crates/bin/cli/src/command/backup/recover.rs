@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::{table, units};
 use clap::Args;
-use gantry_deploy::project::has_no_cluster;
+use gantry_deploy::project::if_in_cluster;
 use gantry_endpoints::plans::{RecoverCluster, UpdateRecovery};
 use gantry_model::operation_status::OperationType;
 use gantry_resources::backup_config::BackupConfig;
@@ -65,7 +65,7 @@ async fn update(body: RecoveryUpdate, context: &Context) -> Result<()> {
 
 /// Begins a recovery unless one has begun, and follows it.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let current = if has_no_cluster(context).await? { None } else { status(context).await? };
+    let current = if_in_cluster(status(context).await, context).await?.flatten();
     match current {
         Some(status) if arguments.dry_run => {
             print_services(&status);
