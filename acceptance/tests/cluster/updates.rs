@@ -166,8 +166,8 @@ fn requests_are_finished_by_the_tasks_that_are_replaced(nodes: &Nodes) {
     }
     let before = waiter.containers();
     let requests: Vec<_> = (1..=3)
-        .map(|number| format!("http://{}:8066/?ms=3000", nodes.address(number)))
-        .map(|url| std::thread::spawn(move || request::get(&url)))
+        .map(|number| format!("{}:8066", nodes.address(number)))
+        .map(|to| std::thread::spawn(move || request::get_within(WAIT_TIMEOUT, &to, &to, "?ms=3000")))
         .chain((1..=3).map(|_| {
             let url = format!("http://{vip}/?ms=3000");
             std::thread::spawn(move || {
