@@ -121,7 +121,7 @@ fn reads(nodes: &Nodes) {
         nodes.cli(1).ok(line);
     }
     for (kind, spec) in [
-        ("catalog", json!({"Source": "/templates", "Templates": {"web": "x-template: {}"}})),
+        ("catalog", json!({"Source": "/templates"})),
         ("channel", json!({"URL": "http://127.0.0.1:1/sample"})),
         ("git-repository", json!({"URL": "http://127.0.0.1:1/sample.git"})),
         ("node-pool", json!({"Provider": "sample"})),
@@ -129,6 +129,11 @@ fn reads(nodes: &Nodes) {
         let path = format!("gantry/resources/{kind}/sample");
         nodes.cli(1).call("PUT", &path, &json!({"Spec": spec})).expect("create a resource");
     }
+    let path = "gantry/resources/catalog-template/sample%2Fweb";
+    nodes
+        .cli(1)
+        .call("PUT", path, &json!({"Spec": {"Compose": "x-template: {}"}}))
+        .expect("create a template");
     nodes.cli(1).ok("team create sample");
     // The task ignores its stop signal, so the removal lasts until the test kills it.
     let stopping = nodes.cli(1).ok("ps -q --filter name=old.1");
@@ -184,6 +189,10 @@ fn reads(nodes: &Nodes) {
         [[operations]]
         include-operation-id = ["ListMembers", "ListBackups"]
         parameters = { "path.id" = "db", "query.from" = "db", "query.destination" = "default" }
+
+        [[operations]]
+        include-operation-id = "InspectCatalogTemplateResource"
+        parameters = { name = "sample%2Fweb" }
 
         [[operations]]
         include-operation-id = "InspectBackupHistoryResource"

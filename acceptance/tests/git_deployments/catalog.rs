@@ -2,11 +2,13 @@
 
 use super::{Fixture, browse_with};
 use crate::dashboard::Dashboard;
-use acceptance::fixtures;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, wait};
 
 pub const CASES: &[Case<Fixture>] = &[
     case("a template is installed with a password that survives an update", install),
+    case("a template in Dokploy's format gets its passwords, files and domain", dokploy),
     full("a template is installed from a registry", registry),
     full("a limited user installs a template and an add-on in the browser", browser),
 ];
@@ -15,6 +17,7 @@ pub const CASES: &[Case<Fixture>] = &[
 const TEMPLATE: &str = r#"
 x-template:
   description: A page with a greeting
+  tags: [greeting]
   parameters:
     - {name: GREETING, description: The text of the page}
     - {name: PORT, type: port, default: 8080}
@@ -37,7 +40,7 @@ volumes: {db_data: {}}
 "#;
 
 fn commit_templates(it: &Fixture) {
-    let greedy = TEMPLATE.replace("db_data:/data", "/:/host");
+    let greedy = TEMPLATE.replace("db_data:/data", "/etc/passwd:/host:ro");
     it.commit(&[
         ("hello/compose.yaml", TEMPLATE),
         ("greedy/compose.yaml", &greedy),
@@ -104,6 +107,88 @@ fn install(it: &Fixture) {
     let limited = it.user("sue", "--grant viewer --grant create,delete,kind=secret");
     limited.fails("catalog install team/hello denied -s GREETING=Hi");
     assert!(!cli.ok("secret ls").contains("denied"), "a refused installation left its password");
+
+    let greedy = "catalog install team/greedy greedy -s GREETING=Hi -s PORT=8081";
+    let allow = "--allow host-mount=/etc/passwd:ro";
+    assert!(cli.fails(&format!("{greedy} --allow host-mount=/etc:ro")).err.contains(allow));
+    assert!(limited.fails(&format!("{greedy} {allow}")).err.contains("only an administrator"));
+    cli.ok(&format!("{greedy} {allow}"));
+}
+
+const DOKPLOY_TOML: &str = r#"
+[variables]
+main_domain = "${domain}"
+key = "${password:20}"
+
+[config]
+env = ["KEY=${key}", "URL=db://${key}@${main_domain}"]
+domains = [{serviceName = "web", port = 81, host = "${main_domain}"}]
+mounts = [{filePath = "site/text", content = "{{${key}}} ${other}"}]
+"#;
+
+/// Serves the password as it arrives in an argument, two variables and a file.
+const DOKPLOY_COMPOSE: &str = r#"
+services:
+  web:
+    image: sample:1
+    command: [sh, -c, 'echo "$$0 $$KEY $$URL $$(cat /site/text)" > /index.html; exec /bin/busybox httpd -f -p 81 -h /', "${KEY}"]
+    env_file: .env
+    stop_signal: SIGKILL
+    volumes: ["../files/site:/site"]
+    healthcheck: {test: [CMD, grep, -q, "^${KEY}", /index.html], interval: 100ms}
+"#;
+
+fn dokploy(it: &Fixture) {
+    let cli = it.cli();
+    // Together, these exceed the size of one resource.
+    let large = format!("{DOKPLOY_TOML}# {}", "x".repeat(600_000));
+    let metadata =
+        r#"{"description": "A\u001bpage", "tags": ["Wiki"], "links": {"website": "javascript:1"}}"#;
+    it.commit(&[
+        ("blueprints/page/template.toml", &large),
+        ("blueprints/page/docker-compose.yml", DOKPLOY_COMPOSE),
+        ("blueprints/page/meta.json", metadata),
+        ("blueprints/old/template.toml", &large),
+        ("blueprints/old/docker-compose.yml", DOKPLOY_COMPOSE),
+        ("blueprints/broken/template.toml", "["),
+        ("blueprints/broken/docker-compose.yml", DOKPLOY_COMPOSE),
+    ]);
+    let added = cli.try_run(["catalog", "add", "public", &it.url]);
+    assert_eq!((added.code, added.out.trim_end()), (0, "public/old\npublic/page"));
+    assert!(added.err.contains("\"broken\": template.toml:1"), "{added:?}");
+    assert_eq!(
+        cli.ok("catalog ls --format {{.Name}}:{{.Description}}:{{.Website}} wiki"),
+        "public/page:A page:"
+    );
+
+    cli.ok("catalog install --dry-run public/page app --set main_domain=one.test");
+    assert_eq!((cli.ok("secret ls -q"), it.services()), Default::default());
+    let output = cli.ok("catalog install public/page app --set main_domain=one.test");
+    let key = output.lines().find_map(|it| it.strip_prefix("key (shown only once): ")).expect("a password");
+    assert_eq!(key.len(), 20);
+    let page = |host: &str| format!("{key} {key} db://{key}@{host} {{{{{key}}}}} ${{other}}");
+    it.await_page("one.test", &page("one.test"));
+    cli.ok("catalog install public/page app --set main_domain=two.test");
+    it.await_page("two.test", &page("two.test"));
+    cli.ok("rollback -p app");
+    it.await_page("one.test", &page("one.test"));
+    let visible = [
+        cli.ok("service inspect app_web"),
+        cli.ok(&format!("inspect {}", cli.ok("ps -ql"))),
+        cli.ok(&format!("config inspect --pretty {}", cli.ok("config ls -q"))),
+        cli.get("gantry/resources/release").expect("releases").to_string(),
+    ];
+    assert!(visible.iter().all(|text| !text.contains(key)));
+
+    it.git("rm -rq blueprints/old");
+    it.commit(&[]);
+    cli.ok("catalog update public");
+    assert_eq!(cli.ok("catalog ls -q public/"), "public/page");
+    cli.ok("catalog rm public");
+    wait::until("the templates are gone", WAIT_TIMEOUT, || {
+        let left = cli.ok("catalog ls -q public/");
+        wait::that(left.is_empty(), left)
+    });
 }
 
 fn registry(it: &Fixture) {
@@ -119,6 +204,8 @@ fn registry(it: &Fixture) {
 fn browser(it: &Fixture) {
     commit_templates(it);
     browse_with("catalogs", &Dashboard::by(&it.cli(), "dashboard"), &it.url);
+    browse_with("hostAccess", &Dashboard::by(&it.cli(), "dashboard"), "");
+    it.cli().ok("down --volumes -p greedy");
     // The nodes cannot reach Debian's mirrors, so the add-on's base image already has its packages.
     it.cli().ok(&format!("import {} etcd:1", fixtures::debian("etcd-server,etcd-client,curl").display()));
     let base = "FROM etcd:1\nRUN ln -sf /bin/true /usr/bin/apt-get\n";

@@ -9,10 +9,11 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::template::Template;
 use gantry_compose::Variables;
-use gantry_endpoints::resources::PutResource;
-use gantry_resources::catalog::Catalog as Stored;
+use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
+use gantry_resources::catalog::{Catalog, CatalogTemplate};
 use gantry_resources::{RawResource, Resource, from_value};
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 /// A template that can be installed.
 pub struct Entry {
@@ -20,8 +21,19 @@ pub struct Entry {
     pub name: String,
     /// Its description and parameters.
     pub template: Template,
-    /// Its project.
-    pub source: Source,
+    /// Its files, unless it is the template of an add-on, which is in the executable.
+    pub stored: Option<CatalogTemplate>,
+}
+
+/// The choices of one installation.
+#[derive(Debug, Clone, Default)]
+pub struct Install {
+    /// The values of parameters.
+    pub values: Variables,
+    /// The access to the host that an administrator allows, as `KIND=NAME`.
+    pub allowed_host_access: Vec<String>,
+    /// Whether to only report what would change.
+    pub dry_run: bool,
 }
 
 impl Entry {
@@ -33,59 +45,65 @@ impl Entry {
     }
 }
 
-/// Where a template's project comes from.
-pub enum Source {
-    /// The Compose file from a catalog.
-    File(String),
-    /// The template of an add-on, which is in the executable.
-    BuiltIn,
-}
-
 fn built_in(name: &str) -> Result<Entry> {
-    Ok(Entry { name: name.to_owned(), template: addon::template::describe(name)?, source: Source::BuiltIn })
+    Ok(Entry { name: name.to_owned(), template: addon::template::describe(name)?, stored: None })
 }
 
 /// Deploys the template with this name as the application `name`, or updates that application.
-pub async fn install(template: &str, name: &str, given: &Variables, context: &Context) -> Result<()> {
-    let entry = find(template, context).await?;
-    match &entry.source {
-        Source::File(file) => install::install(&entry, file, name, given, context).await,
-        Source::BuiltIn if addon::inspect(name, context).await.is_ok_and(|it| it.template == template) => {
+pub async fn install(template: &str, name: &str, options: &Install, context: &Context) -> Result<()> {
+    let (entry, given) = (find(template, context).await?, &options.values);
+    match &entry.stored {
+        Some(stored) => install::install(&entry, &stored.compose, name, options, context).await,
+        None if options.dry_run => {
+            Err(Error::invalid(format!("{template} is an add-on, which has no dry run")))
+        }
+        None if addon::inspect(name, context).await.is_ok_and(|it| it.template == template) => {
             addon::update(name, &addon::Update { values: given.clone(), ..Default::default() }, context).await
         }
-        Source::BuiltIn => addon::create(template, name, "", given, context).await,
+        None => addon::create(template, name, "", given, context).await,
     }
 }
 
-/// Copies the templates at `source` into the catalog `name`.
+/// Copies the templates at `source` into the catalog `name`, and removes those that are no longer there.
 pub async fn add(name: String, source: &str, context: &Context) -> Result<()> {
     gantry_model::team::check_name(&name).map_err(|error| Error::invalid(error.to_string()))?;
-    let catalog = source::fetch(&name, source, context).await?;
+    let (catalog, templates) = source::fetch(&name, source, context).await?;
     ensure_cluster(context).await?;
-    let body = RawResource::new(Stored::KIND, &name, &catalog);
-    context
-        .client
-        .call(PutResource { kind: Stored::KIND.into(), name: name.clone(), dry_run: false, body })
-        .await?;
-    catalog.templates.keys().for_each(|template| context.output(format!("{name}/{template}")));
+    let put = async |body: RawResource| {
+        let (kind, name) = (body.kind.clone(), body.metadata.name.clone());
+        context.client.call(PutResource { kind, name, dry_run: false, body }).await
+    };
+    put(RawResource::new(Catalog::KIND, &name, &catalog)).await?;
+    let (mut old, prefix) = (stored(context).await?, format!("{name}/"));
+    for (name, template) in templates {
+        let name = format!("{prefix}{name}");
+        if old.remove(&name).as_ref() != Some(&template) {
+            put(RawResource::new(CatalogTemplate::KIND, &name, &template)).await?;
+        }
+        context.output(name);
+    }
+    for name in old.into_keys().filter(|name| name.starts_with(&prefix)) {
+        context.client.call(RemoveResource { kind: CatalogTemplate::KIND.into(), name }).await?;
+    }
     Ok(())
 }
 
-/// Returns the built-in templates, followed by the valid ones of all catalogs.
+async fn stored(context: &Context) -> Result<BTreeMap<String, CatalogTemplate>> {
+    let all = if_in_cluster(context.client.resources(CatalogTemplate::KIND, &[]).await, context).await?;
+    Ok(all
+        .into_iter()
+        .flatten()
+        .filter_map(|it| Some((it.metadata.name, from_value(&it.spec).ok()?)))
+        .collect())
+}
+
+/// Returns the built-in templates, followed by those of all catalogs. Only [`find`] reads the parameters of
+/// the latter.
 pub async fn entries(context: &Context) -> Result<Vec<Entry>> {
-    let catalogs =
-        if_in_cluster(context.client.resources(Stored::KIND, &[]).await, context).await?.unwrap_or_default();
-    let mut entries = TEMPLATES.iter().map(|(name, _)| built_in(name)).collect::<Result<Vec<_>>>()?;
-    for catalog in catalogs {
-        for (name, file) in from_value::<Stored>(&catalog.spec).map(|it| it.templates).unwrap_or_default() {
-            let name = format!("{}/{name}", catalog.metadata.name);
-            match Template::parse(&file) {
-                Ok(template) => entries.push(Entry { name, template, source: Source::File(file) }),
-                Err(error) => context.warn(format!("skipping template {name}: {}", error.sentence())),
-            }
-        }
-    }
-    Ok(entries)
+    let stored = stored(context).await?.into_iter();
+    let stored =
+        stored.map(|(name, it)| Ok(Entry { name, template: Template::summary(&it), stored: Some(it) }));
+    TEMPLATES.iter().map(|(name, _)| built_in(name)).chain(stored).collect()
 }
 
 /// Returns the template with this name.
@@ -93,6 +111,13 @@ pub async fn find(name: &str, context: &Context) -> Result<Entry> {
     if TEMPLATES.iter().any(|(own, _)| *own == name) {
         return built_in(name);
     }
-    let found = entries(context).await?.into_iter().find(|entry| entry.name == name);
-    found.ok_or_else(|| Error::invalid(format!("no such template: {name}. See `gantry catalog ls`")))
+    let found =
+        context.client.call(InspectResource { kind: CatalogTemplate::KIND.into(), name: name.into() });
+    let found = if_in_cluster(found.await, context)
+        .await
+        .or_else(|it| if it.is_not_found() { Ok(None) } else { Err(it) });
+    let stored = found?.and_then(|it| from_value::<CatalogTemplate>(&it.spec).ok());
+    let stored =
+        stored.ok_or_else(|| Error::invalid(format!("no such template: {name}. See `gantry catalog ls`")))?;
+    Ok(Entry { name: name.to_owned(), template: Template::from_stored(&stored)?, stored: Some(stored) })
 }

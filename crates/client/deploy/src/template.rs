@@ -3,17 +3,22 @@
 //! Templates are untrusted. They are loaded without access to files, variables or the network, and the result
 //! is deployed under the server's confinement.
 
+mod dokploy;
+mod passwords;
+
 use crate::error::{Error, Result};
 use crate::{routes, untrusted};
-use gantry_compose::model::Secret;
 use gantry_compose::{Host, Project, ReadError, Request, Variables};
+use gantry_resources::catalog::{CatalogTemplate, is_website};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The path under which the loader finds the template.
 const FILE: &str = "/template/compose.yaml";
+const ENV_FILE: &str = "/template/.env";
 const KEY: &str = "x-template";
+const MAX_PARAMETERS: usize = 500;
 
 /// The content of `x-template`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -21,8 +26,14 @@ const KEY: &str = "x-template";
 pub struct Template {
     /// One line about the application.
     pub description: String,
+    /// Words to search by.
+    pub tags: Vec<String>,
+    /// The URL of the application's home page.
+    pub website: String,
     /// The parameters, in the order of the form.
     pub parameters: Vec<Parameter>,
+    #[serde(skip)]
+    dokploy: Option<dokploy::Config>,
 }
 
 /// A value that the user chooses, or a generated password.
@@ -42,6 +53,8 @@ pub struct Parameter {
     pub options: Vec<String>,
     /// Whether a password is printed when it is generated.
     pub show: bool,
+    /// How a password is generated, as in `GeneratedSecret`. The key of a token is another parameter.
+    pub format: String,
     /// For a boolean, another one that must be true for this one to be true.
     pub requires: String,
 }
@@ -107,7 +120,13 @@ struct Sandbox<'a>(&'a str, Variables);
 
 impl Host for Sandbox<'_> {
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
-        if path == FILE { Ok(self.0.into()) } else { Err(ReadError::Missing) }
+        // A name without a value is taken from the environment, so no value needs quotes.
+        let names = self.1.keys().filter(|name| !name.starts_with("COMPOSE_"));
+        match path {
+            FILE => Ok(self.0.into()),
+            ENV_FILE => Ok(names.flat_map(|name| format!("{name}\n").into_bytes()).collect()),
+            _ => Err(ReadError::Missing),
+        }
     }
 
     fn variables(&self) -> Variables {
@@ -139,13 +158,41 @@ impl Template {
         let invalid = |reason: &dyn std::fmt::Display| Error::invalid(format!("{KEY}: {reason}"));
         let section = document.get(KEY).ok_or_else(|| invalid(&"the Compose file has no such section"))?;
         let template: Self = gantry_resources::from_value(section).map_err(|error| invalid(&error))?;
-        let mut texts = vec![template.description.clone()];
-        for (index, parameter) in template.parameters.iter().enumerate() {
+        template.checked()
+    }
+
+    /// Reads a template of a catalog, in either format.
+    pub fn from_stored(stored: &CatalogTemplate) -> Result<Self> {
+        let Some(text) = &stored.dokploy else { return Self::parse(&stored.compose) };
+        let (parameters, config) = dokploy::parse(text)?;
+        Self { parameters, dokploy: Some(config), ..Self::summary(stored) }.checked()
+    }
+
+    /// Returns what a list shows of a template, which needs no parsing.
+    pub fn summary(CatalogTemplate { description, tags, website, .. }: &CatalogTemplate) -> Self {
+        Self {
+            description: description.clone(),
+            tags: tags.clone(),
+            website: website.clone(),
+            ..Self::default()
+        }
+    }
+
+    fn checked(self) -> Result<Self> {
+        let invalid = |reason: &dyn std::fmt::Display| Error::invalid(format!("{KEY}: {reason}"));
+        let mut texts = [&self.tags[..], &[self.description.clone(), self.website.clone()]].concat();
+        if !self.website.is_empty() && !is_website(&self.website) {
+            return Err(invalid(&"the website must start with https:// or http://"));
+        }
+        if self.parameters.len() > MAX_PARAMETERS {
+            return Err(invalid(&format_args!("a template can have at most {MAX_PARAMETERS} parameters")));
+        }
+        for (index, parameter) in self.parameters.iter().enumerate() {
             let name = &parameter.name;
             let is_name = name.starts_with(|it: char| it.is_ascii_alphabetic())
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
                 && !name.starts_with("COMPOSE_");
-            if !is_name || template.parameters[..index].iter().any(|other| other.name == *name) {
+            if !is_name || self.parameters[..index].iter().any(|other| other.name == *name) {
                 return Err(invalid(&format_args!("the parameter name {name:?} is invalid or used twice")));
             }
             // The default could be another application's hostname.
@@ -158,7 +205,7 @@ impl Template {
             parameter.default_text().map_or(Ok(()), |default| parameter.check(&default))?;
         }
         match texts.iter().all(|text| is_printable(text)) {
-            true => Ok(template),
+            true => Ok(self),
             false => Err(invalid(&"descriptions and options must be single lines of text")),
         }
     }
@@ -204,8 +251,12 @@ impl Template {
 
     /// Returns the project of the application `name`. Each password is a generated secret.
     pub fn project(&self, text: &str, name: &str, values: &Variables) -> Result<Project> {
-        let mut project = load(text, name, values.clone())?;
-        let secrets = std::mem::take(&mut project.secrets);
+        let passwords = Vec::from_iter(self.passwords());
+        let variables = values.clone().into_iter().chain(passwords::placeholders(&passwords)).collect();
+        let mut project = match &self.dokploy {
+            Some(config) => config.load(text, name, &variables)?,
+            None => load(text, name, variables)?,
+        };
         untrusted::check(&project, "a template")?;
         let refuse =
             |key: String, reason: &str| Err(Error::invalid(format!("{key}: in a template, {reason}")));
@@ -227,13 +278,8 @@ impl Template {
                 return refuse(format!("{kind}.{key}"), "two keys must differ in more than _ and -");
             }
         }
-        for key in secrets.into_keys() {
-            if self.passwords().all(|it| it.name != key) {
-                return refuse(format!("secrets.{key}"), "each secret must be a parameter of type password");
-            }
-            let mut secret = Secret { name: object_name(name, &key), external: true, ..Secret::default() };
-            secret.extensions.set("x-gantry", "generate", Some("true"));
-            project.secrets.insert(key, secret);
+        if let Some(key) = project.secrets.keys().find(|key| passwords.iter().all(|it| it.name != **key)) {
+            return refuse(format!("secrets.{key}"), "each secret must be a parameter of type password");
         }
         let hostnames: Vec<&String> = self.hostnames().filter_map(|name| values.get(name)).collect();
         for (key, service) in &mut project.services {
@@ -251,6 +297,7 @@ impl Template {
             }
             routes::set_hosts(service, &hosts);
         }
+        passwords::move_to_secrets(&mut project, &passwords)?;
         Ok(project)
     }
 }
@@ -279,7 +326,7 @@ mod tests {
 
     #[test]
     fn template_parameters_are_checked_and_stay_values() {
-        let body = "services: {a: {image: i, environment: ['T=${TITLE}', 'P=${PATH}${key}'], secrets: [key], \
+        let body = "services: {a: {image: i, environment: ['T=${TITLE}', 'P=${PATH}'], secrets: [key], \
                     x-gantry: {host: '${HOST}', port: 80}}}\nsecrets: {key: {external: true, name: other}}";
         let title = "'], privileged: true, a: ['${SIZE}";
         let loaded = project(body, &[("TITLE", title)]).unwrap();

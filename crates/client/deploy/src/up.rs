@@ -88,6 +88,8 @@ pub struct Origin {
     pub commit: String,
     /// Whether it is an untrusted template, which the server confines.
     pub is_template: bool,
+    /// The access to the host that an administrator allows the template.
+    pub allowed_host_access: Vec<String>,
     /// Whether the Compose file was generated because the source had none.
     pub has_made_file: bool,
     /// The generated passwords to show when they are new: each secret's name, and what to call it.
@@ -451,6 +453,7 @@ impl Options {
             release_source: is_release.then(String::new),
             release_commit: self.origin.commit.clone(),
             is_template: self.origin.is_template,
+            allowed_host_access: self.origin.allowed_host_access.clone(),
             snapshot: self.snapshot || application.snapshot,
             prune: !self.no_start,
             has_local_paths: facts.is_local,

@@ -58,12 +58,18 @@ async fn perform(name: String, action: Action, context: &Context) -> Result<()> 
                 removal::Options { volumes, purge, if_running: IfRunning::Cancel, ..Default::default() };
             removal::run(&name, options, context).await
         }
-        Action::Templates => {
-            let entries = catalog::entries(context).await?;
+        Action::Templates { source } => {
+            let entries = match source {
+                Some(name) => vec![catalog::find(&name, context).await?],
+                None => catalog::entries(context).await?,
+            };
             entries.iter().for_each(|entry| emit(worker::Event::Template(entry.describe().into())));
             Ok(())
         }
-        Action::Install { source, variables } => catalog::install(&source, &name, &variables, context).await,
+        Action::Install { source, variables: values, allowed_host_access } => {
+            let options = catalog::Install { values, allowed_host_access, dry_run: false };
+            catalog::install(&source, &name, &options, context).await
+        }
         Action::UpdateAddon { variables: values, rebuild } => {
             addon::update(&name, &addon::Update { values, rebuild, confirmed: false }, context).await
         }

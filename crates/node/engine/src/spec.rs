@@ -137,7 +137,7 @@ fn process(
     capabilities: &[String],
     no_new_privileges: bool,
 ) -> Result<oci::Process> {
-    let mut args = spec.program.command_line();
+    let mut args = expand_secret_variables(&spec.program.command_line(), &around.secret_variables)?;
     if let Some((_, before)) = &around.init {
         args.splice(0..0, std::iter::once(INIT.to_owned()).chain(before.iter().cloned()));
     }
@@ -165,6 +165,34 @@ fn process(
         oom_score_adj: Some(userns::oom_score(spec.oom_score_adj)),
         ..oci::Process::default()
     })
+}
+
+/// Replaces `$(NAME)` in a command with the secret variable `NAME`, in the syntax of Kubernetes. Any other text
+/// stays, including a shell's command substitution. `variables` are `KEY=VALUE`.
+pub(crate) fn expand_secret_variables(args: &[String], variables: &[String]) -> Result<Vec<String>> {
+    /// The usual limit of `execve`.
+    const MAX_ADDED_BYTES: usize = 2 << 20;
+    let values = std::collections::BTreeMap::from_iter(variables.iter().filter_map(|it| it.split_once('=')));
+    let mut left = MAX_ADDED_BYTES;
+    let expand = |arg: &String| {
+        let mut pieces = arg.split("$(");
+        let mut expanded = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            match piece.split_once(')').and_then(|(name, rest)| Some((*values.get(name)?, rest))) {
+                Some((value, rest)) => {
+                    left = left.checked_sub(value.len()).ok_or_else(|| {
+                        crate::error::parameter(
+                            "the command is too long with the values of its secret variables",
+                        )
+                    })?;
+                    expanded.extend([value, rest]);
+                }
+                None => expanded.extend(["$(", piece]),
+            }
+        }
+        Ok(expanded)
+    };
+    args.iter().map(expand).collect()
 }
 
 /// Converts an identity to an OCI user. The primary group is also listed as a supplementary group. Without
@@ -376,6 +404,14 @@ fn sysctls(spec: &Spec) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_secret_variables_are_expanded_and_only_once() {
+        let variables = ["A=$(B)".to_owned(), "B=b=".to_owned(), format!("LARGE={}", "x".repeat(1 << 20))];
+        let expand = |arg: &str| expand_secret_variables(&[arg.to_owned()], &variables);
+        assert_eq!(expand("$(A) $(echo $(B)) $(PATH) $B $(").unwrap(), ["$(B) $(echo b=) $(PATH) $B $("]);
+        assert!(expand(&"$(LARGE)".repeat(3)).is_err());
+    }
 
     #[test]
     fn the_environment_has_the_defaults_beneath_the_containers() {

@@ -115,7 +115,7 @@ fn admit(principal: &Principal, request: &DeployRequest) -> Result<Option<Arc<st
         Action::Start => "start",
         Action::Restart => "restart",
         Action::Down { .. } => "down",
-        Action::Templates => "templates",
+        Action::Templates { .. } => "templates",
         Action::Install { .. } => "install",
         Action::UpdateAddon { .. } => "update",
         Action::RotatePassword => "rotate-password",

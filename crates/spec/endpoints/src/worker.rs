@@ -70,7 +70,10 @@ pub enum Action {
         purge: bool,
     },
     /// Lists the templates of all catalogs.
-    Templates,
+    Templates {
+        /// Lists only the template with this name, and includes its parameters.
+        source: Option<String>,
+    },
     /// Installs a template.
     Install {
         /// `CATALOG/TEMPLATE`, or the name of a built-in template.
@@ -78,6 +81,9 @@ pub enum Action {
         /// The values of its parameters.
         #[serde(default)]
         variables: BTreeMap<String, String>,
+        /// The access to the host that an administrator allows, as `KIND=NAME`.
+        #[serde(default)]
+        allowed_host_access: Vec<String>,
     },
     /// Changes the parameters of an add-on.
     #[serde(rename = "update-addon")]

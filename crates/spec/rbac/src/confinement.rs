@@ -57,10 +57,23 @@ pub struct Confinement {
     /// The domain of a preview's hostnames.
     pub domain: String,
     /// The names of the secrets, configs and add-ons of other applications that a branch may use, and of the
-    /// registries that a fork may use.
+    /// registries that a fork may use. For a template, the [`host_access`] that an administrator has allowed.
     pub allowed: Vec<String>,
     /// The add-ons that were created for this preview.
     pub addons: Vec<String>,
+}
+
+/// Returns the name under which an administrator can allow a template this operation, such as
+/// `host-mount=/etc/localtime:ro`. Returns `None` unless the operation is access to the host.
+pub fn host_access(Operation { verb, kind, name, .. }: &Operation<'_>) -> Option<String> {
+    use Kind::{Capability, Device, HostMount, HostNetwork, Privileged};
+    let mode = match (kind, verb) {
+        (HostMount, Verb::Read) => ":ro",
+        (HostMount, _) => ":rw",
+        _ => "",
+    };
+    matches!(kind, HostMount | HostNetwork | Capability | Device | Privileged)
+        .then(|| format!("{kind}={name}{mode}"))
 }
 
 impl Confinement {
@@ -79,6 +92,9 @@ impl Confinement {
             name.strip_suffix(suffix)
                 .is_some_and(|name| is_allowed(name) || self.addons.iter().any(|it| it == name))
         };
+        if let Some(access) = host_access(operation).filter(|_| self.level == Level::Template) {
+            return self.allowed.contains(&access);
+        }
         match operation.kind {
             Kind::Image if self.level == Level::Fork => Reference::parse(name).ok().is_none_or(|image| {
                 PUBLIC_REGISTRIES.contains(&image.domain())
@@ -123,6 +139,28 @@ impl Confinement {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_template_gets_exactly_the_access_to_the_host_that_was_allowed() {
+        let confinement = Confinement {
+            level: Level::Template,
+            application: "app".into(),
+            domain: String::new(),
+            allowed: ["host-mount=/srv:ro", "capability=NET_ADMIN", "secret=key"].map(str::to_owned).into(),
+            addons: Vec::new(),
+        };
+        for (verb, kind, name, expected) in [
+            (Verb::Read, Kind::HostMount, "/srv", true),
+            (Verb::Use, Kind::HostMount, "/srv", false),
+            (Verb::Use, Kind::HostMount, "/srv:ro", false),
+            (Verb::Read, Kind::HostMount, "/srv/other", false),
+            (Verb::Use, Kind::Capability, "NET_ADMIN", true),
+            (Verb::Use, Kind::Capability, "SYS_ADMIN", false),
+            (Verb::Use, Kind::Secret, "key", false),
+        ] {
+            assert_eq!(confinement.allows(&Operation::named(verb, kind, name)), expected, "{kind} {name}");
+        }
+    }
 
     #[test]
     fn only_a_branch_gets_anything_outside_its_application() {

@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::syntax;
 use crate::table::{self, List, ListOptions};
 use clap::Subcommand;
-use gantry_deploy::catalog::{Entry, Source, add, entries, find, install};
+use gantry_deploy::catalog::{Entry, Install, add, entries, find, install};
 use gantry_deploy::template::Kind;
 use gantry_endpoints::resources::{InspectResource, RemoveResource};
 use gantry_resources::Resource;
@@ -23,6 +23,12 @@ pub enum Catalog {
     },
     /// Deploy a template, or update an application that was installed from it
     Install {
+        /// Allow the template this access to the host, as an administrator. A refusal lists what it needs
+        #[arg(long, value_name = "KIND=NAME")]
+        allow: Vec<String>,
+        /// Only show what would change
+        #[arg(long)]
+        dry_run: bool,
         /// Set a parameter [default: its value in the installed application, or the template's default]
         #[arg(short, long, value_name = "NAME=VALUE")]
         set: Vec<String>,
@@ -40,6 +46,8 @@ pub enum Catalog {
         /// Only display names
         #[arg(short, long)]
         quiet: bool,
+        /// Only list templates that have all of these words in their name, description or tags
+        words: Vec<String>,
     },
     /// Remove a catalog. Installed applications keep running
     #[command(visible_alias = "remove")]
@@ -49,7 +57,7 @@ pub enum Catalog {
     },
     /// Show the parameters of a template
     Show {
-        /// Print the Compose file instead
+        /// Print the template's files instead
         #[arg(long)]
         file: bool,
         /// CATALOG/TEMPLATE, or the name of a built-in template
@@ -67,10 +75,12 @@ impl Catalog {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             Self::Add { name, source } => add(name, &source, context).await,
-            Self::Install { set, template, name } => {
-                install(&template, &name, &syntax::strict_map("--set", &set)?, context).await
+            Self::Install { allow: allowed_host_access, dry_run, set, template, name } => {
+                let options =
+                    Install { values: syntax::strict_map("--set", &set)?, allowed_host_access, dry_run };
+                install(&template, &name, &options, context).await
             }
-            Self::Ls { format, quiet } => list(format.as_deref(), quiet, context).await,
+            Self::Ls { format, quiet, words } => list(format.as_deref(), quiet, &words, context).await,
             Self::Rm { name } => {
                 context.client.call(RemoveResource { kind: Stored::KIND.into(), name: name.clone() }).await?;
                 table::line(&name);
@@ -87,20 +97,27 @@ impl Catalog {
 }
 
 /// Prints the templates.
-async fn list(format: Option<&str>, quiet: bool, context: &Context) -> Result<()> {
+async fn list(format: Option<&str>, quiet: bool, words: &[String], context: &Context) -> Result<()> {
     let mut rows = List::new(&[("NAME", "Name"), ("DESCRIPTION", "Description")], "Name");
-    entries(context).await?.iter().for_each(|entry| rows.push_object(entry.describe()));
+    let matches = |Entry { name, template, .. }: &&Entry| {
+        let text = format!("{name} {} {}", template.description, template.tags.join(" ")).to_lowercase();
+        words.iter().all(|word| text.contains(&word.to_lowercase()))
+    };
+    entries(context).await?.iter().filter(matches).for_each(|entry| rows.push_object(entry.describe()));
     rows.print(&ListOptions { format, quiet })
 }
 
-fn show(Entry { name, template, source }: Entry, wants_file: bool) -> Result<()> {
+fn show(Entry { name, template, stored }: Entry, wants_file: bool) -> Result<()> {
     if wants_file {
-        let Source::File(file) = source else {
+        let Some(stored) = stored else {
             return Err(Error::invalid(format!(
                 "to get the Compose file of {name}, create an add-on and run `gantry addon export`"
             )));
         };
-        table::out(&file);
+        table::out(&stored.compose);
+        // As comments, so that the output is still a Compose file.
+        let toml = stored.dokploy.iter().flat_map(|it| ["", "template.toml:"].into_iter().chain(it.lines()));
+        toml.for_each(|line| table::out(&format!("\n# {line}")));
         return Ok(());
     }
     let columns =

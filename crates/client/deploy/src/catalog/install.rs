@@ -1,6 +1,6 @@
 //! Deploys a template, or updates an application that was installed from it.
 
-use super::Entry;
+use super::{Entry, Install};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -17,20 +17,20 @@ const LABEL_VALUES: &str = "org.gantry.template.values";
 /// The label with the names of the parameters that are hostnames, separated by commas.
 const LABEL_HOSTNAMES: &str = "org.gantry.template.hostnames";
 
-/// Deploys the Compose file of a template as the application `name`, with the `given` values of its
-/// parameters.
+/// Deploys the Compose file of a template as the application `name`.
 pub async fn install(
     entry: &Entry,
     file: &str,
     name: &str,
-    given: &Variables,
+    options: &Install,
     context: &Context,
 ) -> Result<()> {
-    let values = entry.template.values(given, &installed_values(entry, name, context).await?)?;
+    let values = entry.template.values(&options.values, &installed_values(entry, name, context).await?)?;
     let shown = entry.template.passwords().filter(|it| it.show);
     let origin = Origin {
         text: format!("template {}", entry.name),
         is_template: true,
+        allowed_host_access: options.allowed_host_access.clone(),
         shown_passwords: shown.map(|it| (object_name(name, &it.name), it.name.clone())).collect(),
         ..Origin::default()
     };
@@ -38,7 +38,7 @@ pub async fn install(
     // Do not record a Compose file that does not exist.
     project.files.clear();
     project.dir.clone_from(&origin.text);
-    up::run(project, &Options::exact(origin), context).await
+    up::run(project, &Options { dry_run: options.dry_run, ..Options::exact(origin) }, context).await
 }
 
 /// Loads an untrusted template, and records its parameters for the next installation.

@@ -21,7 +21,7 @@ use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
 use gantry_resources::backup_config::BackupConfig;
 use gantry_resources::backup_history::BackupHistory;
-use gantry_resources::catalog::Catalog;
+use gantry_resources::catalog::{Catalog, CatalogTemplate};
 use gantry_resources::certificate::Certificate;
 use gantry_resources::channel::Channel;
 use gantry_resources::git_repository::{GitLog, GitRepository};
@@ -50,6 +50,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<BackupConfig>(),
     Kind::new::<BackupHistory>(),
     Kind::new::<Catalog>(),
+    Kind::new::<CatalogTemplate>(),
     Kind::new::<Certificate>(),
     Kind::new::<Channel>(),
     Kind::new::<ClusterVolume>(),
@@ -103,6 +104,11 @@ pub trait Admission: Resource {
     fn users(_state: &State, _name: &str) -> Vec<String> {
         Vec::new()
     }
+
+    /// Returns the resource whose removal also removes the resource `name`.
+    fn owner(_name: &str) -> Option<ResourceKey> {
+        None
+    }
 }
 
 impl Admission for Quota {}
@@ -129,6 +135,12 @@ impl Admission for DisasterRecovery {
 }
 
 impl Admission for Catalog {}
+
+impl Admission for CatalogTemplate {
+    fn owner(name: &str) -> Option<ResourceKey> {
+        Some(ResourceKey::new(Catalog::KIND, name.split_once('/')?.0))
+    }
+}
 
 impl Admission for GitLog {
     const IS_MANAGED: bool = true;
@@ -398,6 +410,7 @@ pub struct Kind {
     /// and the current time.
     admit: fn(&State, &State, &str, Timestamp) -> Result<Vec<Change>>,
     users: fn(&State, &str) -> Vec<String>,
+    owner: fn(&str) -> Option<ResourceKey>,
 }
 
 impl Kind {
@@ -416,6 +429,7 @@ impl Kind {
                 after.resources().get(name).map_or(Ok(Vec::new()), |new| R::admit(after, new, old, now))
             },
             users: R::users,
+            owner: R::owner,
         }
     }
 
@@ -486,6 +500,7 @@ pub fn put(state: &State, wanted: &RawResource, mode: PutMode, now: Timestamp) -
             id: wanted.metadata.id.clone(),
             name: name.clone(),
             created_at: Some(now.into()),
+            owner: (kind.owner)(name),
             ..Metadata::default()
         };
         RawResource { kind: wanted.kind.clone(), metadata, ..RawResource::default() }
@@ -504,6 +519,9 @@ pub fn put(state: &State, wanted: &RawResource, mode: PutMode, now: Timestamp) -
         _ => return Err(ValidationError::OutOfSequence),
     };
     kind.check(&new)?;
+    if let Some(owner) = (kind.owner)(name).filter(|it| state.resources().raw(it).is_none()) {
+        return Err(find(&owner.kind)?.not_found(&owner.name));
+    }
     if old.is_none() && new.metadata.labels.contains_key(gantry_model::team::TEAM_LABEL) {
         crate::team::limits::check_resource(state, &new.kind, &new.metadata.labels)?;
     }

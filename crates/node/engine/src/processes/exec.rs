@@ -358,7 +358,9 @@ impl Processes {
             if exec.privileged { security::grantable() } else { security::granted(&record.spec)? };
         let mut env = self.index.link_environment(&record);
         env.extend(record.spec.program.env.iter().cloned());
-        env.extend(record.secret_variables()?);
+        let secret_variables = record.secret_variables()?;
+        let args = spec::expand_secret_variables(&exec.cmd, &secret_variables)?;
+        env.extend(secret_variables);
         if record.pod.is_some() && !record.spec.resources.device_requests.is_empty() {
             // In Kubernetes, an exec also gets the variables and groups that CDI devices have added.
             let dir = self.context.run_dir(&record.id);
@@ -378,7 +380,7 @@ impl Processes {
             terminal: exec.tty,
             console_size: size.map(|(height, width)| oci::ConsoleSize { height, width }),
             user: spec::user(&identity),
-            args: exec.cmd.clone(),
+            args,
             env: spec::environment(&env, exec.tty, &self.index.hostname_of(&record), &identity.home),
             cwd,
             capabilities: Some(defaults::capability_sets(&capabilities)),

@@ -8,6 +8,7 @@ pub(super) mod image_updates;
 mod objects;
 mod one_off;
 pub(super) mod operations;
+mod passwords;
 mod ports;
 mod preflight;
 pub(super) mod removal;

@@ -11,7 +11,7 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{
     ContainerSpec, HostOptions, LABEL_STACK, Placement, ServiceMode, ServiceSpec, TaskSpec,
 };
-use gantry_rbac::confinement::{Confinement, Level};
+use gantry_rbac::confinement::{Confinement, Level, host_access};
 use gantry_rbac::{Kind, Operation, Verb};
 use gantry_resources::application::api::DeployRequest;
 
@@ -42,6 +42,11 @@ pub(super) fn check_operation(principal: &Principal, operation: &Operation<'_>) 
     let Some(confinement) = principal.confinement.as_ref().filter(|it| !it.allows(operation)) else {
         return Ok(());
     };
+    if let Some(access) = host_access(operation).filter(|_| confinement.level == Level::Template) {
+        return Err(ApiError::denied(format!(
+            "a template may not use the host, unless an administrator adds `--allow {access}`"
+        )));
+    }
     let Operation { kind, name, .. } = operation;
     Err(match kind {
         Kind::Secret | Kind::Config | Kind::Network => refuse(

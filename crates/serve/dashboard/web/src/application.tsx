@@ -12,10 +12,12 @@ import { quoted } from "./words";
 export interface Order {
   Name: string;
   Act: "up" | "redeploy" | "rollback" | "stop" | "start" | "restart" | "down" | "templates" | "install" | "catalog" | "update-addon" | "rotate-password" | "copy-addon";
-  /** The template to install, the source of a catalog, or the add-on to copy. */
+  /** The template to install or describe, the source of a catalog, or the add-on to copy. */
   Source?: string;
   /** The values of a template's parameters. */
   Variables?: Record<string, string>;
+  /** The access to the host that an administrator allows a template. */
+  AllowedHostAccess?: string[];
   File?: ComposeFile;
   DryRun?: boolean;
   /** The name of a secret with registry credentials. */

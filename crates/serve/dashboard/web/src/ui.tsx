@@ -92,8 +92,6 @@ function askForAll({ verb, text, isDangerous, command, run, then }: Bulk, rows: 
   });
 }
 
-const AT_ONCE = 200;
-
 /** Renders text between backticks as code. */
 function withCode(text: string): ComponentChildren {
   return text.split("`").map((part, place) => (place % 2 ? <code key={place}>{part}</code> : part));
@@ -104,12 +102,12 @@ function isEmpty(cell: ComponentChildren): boolean {
 }
 
 /** A table that can be searched, filtered by state and sorted. Long tables initially show only the first rows. */
-export function List({ head, rows, none, label, bulk }: { head: string[]; rows: Row[] | undefined; none: string; label: string; bulk?: Bulk[] }) {
+export function List({ head, rows, none, label, bulk, pageSize = 200 }: { head: string[]; rows: Row[] | undefined; none: string; label: string; bulk?: Bulk[]; pageSize?: number }) {
   const [search, setSearch] = useState("");
   const [state, setState] = useState("");
   const [order, setOrder] = useState<{ place: number; sign: number }>();
   const [selected, setSelected] = useState<string[]>([]);
-  const [limit, setLimit] = useState(AT_ONCE);
+  const [limit, setLimit] = useState(pageSize);
   if (!rows) return <p class="quiet">Loading…</p>;
   const words = search.toLowerCase().split(/\s+/);
   let found = rows.filter((row) => (!state || row.state === state) && words.every((word) => (row.text ?? row.key).toLowerCase().includes(word)));
@@ -172,7 +170,7 @@ export function List({ head, rows, none, label, bulk }: { head: string[]; rows: 
         </div>
       )}
       {found.length > limit && (
-        <button type="button" onClick={() => setLimit(limit + AT_ONCE)}>Show more ({found.length - limit})</button>
+        <button type="button" onClick={() => setLimit(limit + pageSize)}>Show more ({found.length - limit})</button>
       )}
     </>
   );

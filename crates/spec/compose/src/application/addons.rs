@@ -26,7 +26,12 @@ pub(super) fn generated_secrets(project: &Project, notes: &mut Diagnostics) -> V
     for (key, _) in passwords().filter(|(_, secret)| !secret.external) {
         notes.refuse(format!("secrets.{key}"), "a generated secret must have `external: true`");
     }
-    let mut generated = Vec::from_iter(passwords().map(|(_, it)| secret(it.name.clone(), String::new())));
+    let mut generated = Vec::from_iter(passwords().map(|(_, it)| GeneratedSecret {
+        format: it.extensions.strings(KEY)["format"].as_str().unwrap_or_default().to_owned(),
+        ..secret(it.name.clone(), String::new())
+    }));
+    // A token needs its key.
+    generated.sort_by_key(|it| it.format.starts_with("jwt:"));
     let settings = project.extensions.strings(KEY);
     for (part, text) in PARTS.into_iter().filter_map(|part| Some((part, settings[part].as_str()?))) {
         let mut pieces = text.split('{');

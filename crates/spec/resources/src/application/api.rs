@@ -48,6 +48,9 @@ pub struct DeployRequest {
     pub release_commit: String,
     /// Whether the specs come from an untrusted template, and may use nothing outside the application.
     pub is_template: bool,
+    /// The access to the host that a template gets nevertheless, as `KIND=NAME`. Only an administrator may set
+    /// it.
+    pub allowed_host_access: Vec<String>,
     /// Whether the release records a snapshot of the application's data before it changes anything.
     pub snapshot: bool,
     /// The Compose file and build log to store with the release.
@@ -92,8 +95,11 @@ pub struct DeployRequest {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct GeneratedSecret {
-    /// The name and labels. Without `Data` or `Template`, the content is 64 random hexadecimal digits.
+    /// The name and labels. Without `Data` or `Template`, the content is random.
     pub spec: DataSpec,
+    /// The format of new random content: `hex:DIGITS`, `alphanumeric:LENGTH`, `base64:BYTES`, `uuid`, or
+    /// `jwt:NAME:CLAIMS` for a token that the earlier generated secret `NAME` signs. The default is `hex:64`.
+    pub format: String,
     /// The content, in which `{NAME}` stands for an earlier generated secret of the request.
     pub template: String,
     /// Whether the response that creates the secret includes its content.

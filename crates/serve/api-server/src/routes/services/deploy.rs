@@ -78,7 +78,7 @@ pub async fn check(
     principal: Principal,
     CheckDeployment { name, body }: CheckDeployment,
 ) -> Result<DeployResponse, ApiError> {
-    let (state, principal) = (state(&daemon).await?, confined(principal, &name, &body));
+    let (state, principal) = (state(&daemon).await?, confined(principal, &name, &body)?);
     Admission::new(&daemon, &principal, &state, &name, Source::Client, true).deploy(body).await
 }
 
@@ -88,16 +88,20 @@ pub async fn submit(
     principal: Principal,
     SubmitDeployment { name, body }: SubmitDeployment,
 ) -> Result<DeployResponse, ApiError> {
-    let (state, principal) = (daemon.cluster.state().await?, confined(principal, &name, &body));
+    let (state, principal) = (daemon.cluster.state().await?, confined(principal, &name, &body)?);
     Admission::new(&daemon, &principal, &state, &name, Source::Client, false).deploy(body).await
 }
 
 /// Confines the principal if it installs a template. That can only take permissions away.
-fn confined(principal: Principal, name: &str, request: &DeployRequest) -> Principal {
-    let (application, domain, allowed) = (name.to_owned(), String::new(), Vec::new());
+fn confined(principal: Principal, name: &str, request: &DeployRequest) -> Result<Principal, ApiError> {
+    let (application, domain, allowed) =
+        (name.to_owned(), String::new(), request.allowed_host_access.clone());
+    if !allowed.is_empty() && !principal.is_unlimited() {
+        return Err(ApiError::denied("only an administrator can allow a template to use the host"));
+    }
     let confinement =
         Confinement { level: Level::Template, application, domain, allowed, addons: Vec::new() };
-    principal.confined(request.is_template.then(|| confinement.into()))
+    Ok(principal.confined(request.is_template.then(|| confinement.into())))
 }
 
 /// Builds the 409 error for a deployment that the leader rejected. Either another deployment is in progress,

@@ -9,7 +9,6 @@ use gantry_api::error::ObjectKind;
 use gantry_auth::resource::Resource;
 use gantry_auth::{Principal, admission};
 use gantry_http_server::ApiError;
-use gantry_model::digest::Digest;
 use gantry_model::id::{ConfigId, NetworkId, SecretId};
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::secret::{Config, DataSpec, Secret};
@@ -167,7 +166,7 @@ impl Objects<'_> {
     /// Admits a generated secret, and adds its content to `contents`, which templates refer to.
     fn generated(
         &self,
-        GeneratedSecret { spec, template, regenerate, .. }: &GeneratedSecret,
+        GeneratedSecret { spec, template, regenerate, format, .. }: &GeneratedSecret,
         contents: &mut BTreeMap<String, String>,
     ) -> Result<Claim, ApiError> {
         let (mut spec, existing) = (spec.clone(), self.existing_secret(&spec.name));
@@ -183,7 +182,7 @@ impl Objects<'_> {
             }
             spec.data = DataSpec::encoded(text.as_bytes());
         } else if spec.data.is_empty() && (existing.is_none() || *regenerate) {
-            spec.data = DataSpec::encoded(Digest::from_content(&random::<32>()?).hex().as_bytes());
+            spec.data = DataSpec::encoded(super::passwords::generate(format, contents)?.as_bytes());
         }
         let content = existing
             .filter(|_| spec.data.is_empty())

@@ -10,7 +10,7 @@ import { route, to } from "../route";
 import type { Addon } from "../schema";
 import { ask, Card, Command, Facts, List, Page, State, tell, Trouble, usePolled } from "../ui";
 import { ago, dateTime } from "../words";
-import { Input, readTemplates, REFRESH, useCommand } from "./catalog";
+import { Input, readTemplate, REFRESH, useCommand } from "./catalog";
 import { Members } from "./plans";
 
 function Readiness({ addon: { Members: members, Problems: problems } }: { addon: Addon }) {
@@ -23,9 +23,9 @@ const clients = (addon: Addon) => addon.Clients.map((client) => client.Service |
 const backup = ({ Backup: backup }: Addon) => backup && (backup.BackedUpAt ? `${backup.Status}, last ${ago(backup.BackedUpAt)}` : backup.Status);
 
 function Parameters({ addon: { Name: name, Template: type, Parameters: values }, then }: { addon: Addon; then: () => void }) {
-  const [templates, error] = usePolled(readTemplates, REFRESH);
+  const [template, error] = usePolled(() => readTemplate(type), REFRESH);
   const [edits, setEdits] = useState<Record<string, string>>({});
-  const { run, isBusy, result } = useCommand("The update failed.");
+  const { run, isBusy, result, failure } = useCommand("The update failed.");
   const update = async (variables: Record<string, string>, rebuild: boolean) => {
     if (!(await run({ Name: name, Act: "update-addon", Variables: variables, Rebuild: rebuild }))) return;
     if (!rebuild) setEdits({});
@@ -35,9 +35,9 @@ function Parameters({ addon: { Name: name, Template: type, Parameters: values },
   return (
     <Card title="Parameters">
       <Trouble text={error} />
-      <form onSubmit={(event) => { event.preventDefault(); void update(edits, false); }}>
-        {templates?.find((one) => one.Name === type)?.Parameters.map((one) => (
-          <Input key={one.Name} parameter={one} given={edits[one.Name] ?? values[one.Name]} onChange={(value) => setEdits((old) => ({ ...old, [one.Name]: value }))} />
+      <form class="narrow" onSubmit={(event) => { event.preventDefault(); void update(edits, false); }}>
+        {template?.Parameters.map((one) => (
+          <Input key={one.Name} parameter={one} given={edits[one.Name] ?? values[one.Name]} failure={failure} onChange={(value) => setEdits((old) => ({ ...old, [one.Name]: value }))} />
         ))}
         <p class="quiet">A change restarts the members one at a time. A new version stops all of them while the data is upgraded.</p>
         <div class="buttons">

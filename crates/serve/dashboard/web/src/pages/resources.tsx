@@ -7,7 +7,7 @@ import { Card, List, Page, Trouble, usePolled } from "../ui";
 import { ago } from "../words";
 
 /** These kinds have pages of their own. */
-const SHOWN_ELSEWHERE = ["application", "release", "channel", "history-page", "ingress-config", "node-pool", "node-rollout", "rebalance", "catalog", "git-repository", "git-log", "image-update"];
+const SHOWN_ELSEWHERE = ["application", "release", "channel", "history-page", "ingress-config", "node-pool", "node-rollout", "rebalance", "catalog", "catalog-template", "git-repository", "git-log", "image-update"];
 
 /** Formats the non-empty fields of a spec or status on one line. */
 function fields(value: object | null): string {

@@ -18,6 +18,26 @@ export async function catalogs(page, address) {
   await inspect(page, "Catalog");
 }
 
+/** Run as root, after `catalogs`. */
+export async function hostAccess(page) {
+  await open(page, "Catalog");
+  await page.getByLabel("Tag").selectOption("greeting");
+  await rows(page, "templates", "postgres").waitFor({ state: "detached" });
+  await follow(page, "team/greedy");
+  await page.getByLabel("GREETING").fill("Hello");
+  await page.getByLabel("HOST").fill("not a hostname");
+  await press(page, "Install");
+  await page.locator("label .error").filter({ hasText: "expected a hostname" }).waitFor();
+  await page.getByLabel("HOST").fill("");
+  await page.getByLabel("PORT").fill("8081");
+  await press(page, "Install");
+  await page.getByRole("listitem").filter({ hasText: "host-mount=/etc/passwd:ro" }).waitFor();
+  await inspect(page, "a template that needs the host");
+  await page.getByLabel("Allow this").check();
+  await press(page, "Install");
+  await see(page, "Installation complete");
+}
+
 /** The source is a private repository, and its URL has the credentials. */
 export async function privateCatalog(page, address) {
   const { origin, pathname, username, password } = new URL(source(address));
