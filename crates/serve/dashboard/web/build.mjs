@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 
 /** The limit for the files that the first page loads, in compressed bytes. Load new pages with `lazy`. */
-const MAX_FIRST_PAGE = 84_000;
+const MAX_FIRST_PAGE = 78_000;
 /** The limit for all files, in compressed bytes. */
 const MAX_TOTAL = 450_000;
 

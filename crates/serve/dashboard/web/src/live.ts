@@ -186,7 +186,7 @@ export function follow(): void {
       const [kind = "", way, ...rest] = route.value;
       const former = here.value?.NodeID;
       // Keep showing the same node-local object after failover to another manager.
-      if (way === "here" && !["applications", "deploy"].includes(kind) && former && former !== change.Here.NodeID) location.replace(to(kind, former, ...rest));
+      if (way === "here" && !["applications", "deploy", "search"].includes(kind) && former && former !== change.Here.NodeID) location.replace(to(kind, former, ...rest));
       here.value = change.Here;
       noSystem.value = change.Here.NoSystem ?? "";
       noMonitoring.value = change.Here.HasServices ? "" : noSystem.value;

@@ -13,7 +13,6 @@ import { Overview } from "./pages/overview";
 import { Resources } from "./pages/resources";
 import { ServicePage, Services } from "./pages/services";
 import { TaskPage } from "./pages/tasks";
-import { Traffic } from "./pages/traffic";
 import { route, to } from "./route";
 import { Command, Overlays, Page, usePolled } from "./ui";
 import { ago, quoted } from "./words";
@@ -31,40 +30,42 @@ const Images = lazy(async () => ({ default: (await import("./pages/images")).Ima
 const Ingress = lazy(async () => ({ default: (await import("./pages/ingress")).Ingress }));
 const NetworkPage = lazy(async () => ({ default: (await import("./pages/networks")).NetworkPage }));
 const Networks = lazy(async () => ({ default: (await import("./pages/networks")).Networks }));
+const NewApplication = lazy(() => import("./pages/new"));
 const NodePage = lazy(async () => ({ default: (await import("./pages/nodes")).NodePage }));
 const Nodes = lazy(async () => ({ default: (await import("./pages/nodes")).Nodes }));
 const RegistryPage = lazy(async () => ({ default: (await import("./pages/registry")).RegistryPage }));
+const Search = lazy(() => import("./pages/search"));
 const SecretPage = lazy(async () => ({ default: (await import("./pages/secrets")).SecretPage }));
 const Secrets = lazy(async () => ({ default: (await import("./pages/secrets")).Secrets }));
 const TimelinePage = lazy(() => import("./pages/timeline"));
+const Traffic = lazy(async () => ({ default: (await import("./pages/traffic")).Traffic }));
 const VolumePage = lazy(async () => ({ default: (await import("./pages/volumes")).VolumePage }));
 const Volumes = lazy(async () => ({ default: (await import("./pages/volumes")).Volumes }));
 
-const PAGES: [string, string, () => ComponentChild][] = [
-  ["", "Overview", () => <Overview />],
-  ["applications", "Applications", () => <Applications />],
-  ["addons", "Add-ons", () => <Addons />],
-  ["catalog", "Catalog", () => <Catalog />],
-  ["git", "Git", () => <Git />],
-  ["services", "Services", () => <Services />],
-  ["containers", "Containers", () => <Containers />],
-  ["nodes", "Nodes", () => <Nodes />],
-  ["fleet", "Fleet", () => <Fleet />],
-  ["traffic", "Traffic", () => <Traffic />],
-  ["ingress", "Ingress", () => <Ingress />],
-  ["networks", "Networks", () => <Networks />],
-  ["volumes", "Volumes", () => <Volumes />],
-  ["images", "Images", () => <Images />],
-  ["secrets", "Secrets", () => <Secrets />],
-  ["resources", "Resources", () => <Resources />],
-  ["access", "Access", () => <Access />],
-  ["notifications", "Notifications", () => <Channels />],
-  ["timeline", "Timeline", () => <TimelinePage />],
-  ["events", "Events", () => <Events />],
-];
+type Entry = [kind: string, title: string, page: () => ComponentChild];
 
-/** Maps pages without a menu entry to their parent section. */
-const WITHIN: Record<string, string> = { deploy: "applications", configs: "secrets", registry: "images", tasks: "services" };
+/** The menu. Each section opens its first page, and lists its pages while one of them is open. */
+const SECTIONS: Record<string, [Entry, ...Entry[]]> = {
+  Overview: [["", "Overview", () => <Overview />], ["timeline", "Timeline", () => <TimelinePage />], ["events", "Events", () => <Events />]],
+  Applications: [["applications", "Applications", () => <Applications />], ["git", "Git", () => <Git />]],
+  Databases: [["addons", "Databases", () => <Addons />]],
+  Catalog: [["catalog", "Catalog", () => <Catalog />]],
+  Nodes: [["nodes", "Nodes", () => <Nodes />], ["fleet", "Fleet", () => <Fleet />]],
+  Resources: [
+    ["services", "Services", () => <Services />],
+    ["containers", "Containers", () => <Containers />],
+    ["images", "Images", () => <Images />],
+    ["volumes", "Volumes", () => <Volumes />],
+    ["networks", "Networks", () => <Networks />],
+    ["traffic", "Traffic", () => <Traffic />],
+    ["secrets", "Secrets", () => <Secrets />],
+    ["resources", "Other resources", () => <Resources />],
+  ],
+  Settings: [["access", "Access", () => <Access />], ["ingress", "Ingress", () => <Ingress />], ["notifications", "Notifications", () => <Channels />]],
+};
+
+/** Maps pages without a menu entry to the entry that stands for them. */
+const WITHIN: Record<string, string> = { new: "applications", deploy: "applications", configs: "secrets", registry: "images", tasks: "services" };
 
 function Current() {
   const [kind = "", first, second] = route.value;
@@ -82,7 +83,9 @@ function Current() {
   if (kind === "configs" && first) return <SecretPage key={first} kind="config" id={first} />;
   if (kind === "timeline" && first) return <TimelinePage key={first} application={first} />;
   if (kind === "deploy") return <Deploy key={first} known={first} />;
-  const page = PAGES.find(([name]) => name === kind);
+  if (kind === "new") return <NewApplication />;
+  if (kind === "search") return <Search text={first ?? ""} />;
+  const page = Object.values(SECTIONS).flat().find(([name]) => name === kind);
   return <>{page ? page[2]() : <Page title="Not found"><p>This page does not exist.</p></Page>}</>;
 }
 
@@ -110,7 +113,13 @@ function Frame() {
   useEffect(follow, []);
   usePolled(refreshStatus, 5_000, here.value);
   const [kind = ""] = route.value;
-  const section = WITHIN[kind] ?? kind;
+  const current = WITHIN[kind] ?? kind;
+  const section = Object.keys(SECTIONS).find((title) => SECTIONS[title]?.some(([name]) => name === current));
+  const search = (event: SubmitEvent) => {
+    event.preventDefault();
+    location.hash = to("search", String(new FormData(event.currentTarget as HTMLFormElement).get("text")).trim());
+    setOpen(false);
+  };
   // On phones, the menu is collapsed by default.
   const [isOpen, setOpen] = useState(false);
   return (
@@ -122,17 +131,31 @@ function Frame() {
       <nav aria-label="Main">
         <a class="brand" href={to()}><img src="/icon.svg" alt="" width="28" height="28" /> Gantry</a>
         <button type="button" class="menu" aria-expanded={isOpen} aria-controls="pages" onClick={() => setOpen(!isOpen)}>
-          {PAGES.find(([name]) => name === section)?.[1] ?? "Menu"} <span aria-hidden="true">▾</span>
+          {section ?? "Menu"} <span aria-hidden="true">▾</span>
         </button>
-        <ul id="pages" class={isOpen ? "open" : ""} onClick={() => setOpen(false)}>
-          {PAGES.map(([name, title]) => (
-            <li key={name}>
-              <a href={to(name)} aria-current={name === section ? "page" : undefined}>
-                {title}{name === "" && firing.value.length > 0 && <span class="count" title="Active alerts">{firing.value.length}</span>}
-              </a>
-            </li>
-          ))}
-        </ul>
+        <div id="pages" class={isOpen ? "open" : ""}>
+          <form role="search" onSubmit={search}><input type="search" name="text" placeholder="Find anything" aria-label="Find anything" required /></form>
+          <ul>
+            {Object.entries(SECTIONS).map(([title, pages]) => {
+              const [[first, firstTitle]] = pages;
+              const others = pages.filter(([, name]) => name !== title);
+              // On a phone, the menu stays open while it offers the pages of a section.
+              const close = () => setOpen(isOpen && firstTitle !== title);
+              return (
+                <li key={title}>
+                  <a href={to(first)} aria-current={first === current && firstTitle === title ? "page" : undefined} onClick={close}>
+                    {title}{first === "" && firing.value.length > 0 && <span class="count" title="Active alerts">{firing.value.length}</span>}
+                  </a>
+                  {title === section && others.length > 0 && (
+                    <ul onClick={() => setOpen(false)}>
+                      {others.map(([name, text]) => <li key={name}><a href={to(name)} aria-current={name === current ? "page" : undefined}>{text}</a></li>)}
+                    </ul>
+                  )}
+                </li>
+              );
+            })}
+          </ul>
+        </div>
         <footer>
           {here.value?.User && <span>Logged in as <strong>{here.value.User}</strong></span>}
           <span>{here.value?.Name}</span>

@@ -58,6 +58,8 @@ export const PATHS = {
   ListBackupHistoryResources: "/gantry/resources/backup-history",
   InspectBackupHistoryResource: "/gantry/resources/backup-history/{name}",
   ListCatalogResources: "/gantry/resources/catalog",
+  ListCatalogTemplateResources: "/gantry/resources/catalog-template",
+  InspectCatalogTemplateResource: "/gantry/resources/catalog-template/{name}",
   InspectCatalogResource: "/gantry/resources/catalog/{name}",
   ListCertificateResources: "/gantry/resources/certificate",
   InspectCertificateResource: "/gantry/resources/certificate/{name}",
@@ -186,6 +188,8 @@ export interface Operations {
   ListBackupHistoryResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<BackupHistoryResource> };
   InspectBackupHistoryResource: { parameters: { name: string; }; response: BackupHistoryResource };
   ListCatalogResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CatalogResource> };
+  ListCatalogTemplateResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CatalogTemplateResource> };
+  InspectCatalogTemplateResource: { parameters: { name: string; }; response: CatalogTemplateResource };
   InspectCatalogResource: { parameters: { name: string; }; response: CatalogResource };
   ListCertificateResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CertificateResource> };
   InspectCertificateResource: { parameters: { name: string; }; response: CertificateResource };
@@ -295,8 +299,10 @@ export type BlobUsage = { Blobs: number; Size: number; };
 export type BoundVolume = { Name: string; NodeID: string; Services: Array<string>; WaitingReason: string; };
 export type BuilderInfo = { Platforms: Array<string>; Version: string; };
 export type CapacityRangeInput = { LimitBytes?: number; RequiredBytes?: number; };
-export type CatalogInput = { Source: string; Templates: Record<string, string>; };
+export type CatalogInput = { Source: string; };
 export type CatalogResource = { Kind: "catalog"; Metadata: Metadata; Spec: CatalogInput; Status: null; };
+export type CatalogTemplateInput = { Compose?: string; Description?: string; Dokploy?: string | null; Tags?: Array<string>; Website?: string; };
+export type CatalogTemplateResource = { Kind: "catalog-template"; Metadata: Metadata; Spec: CatalogTemplateInput; Status: null; };
 export type Cause = "schedule" | "dependency" | "request";
 export type CertificateInput = { HasDnsProvider?: boolean; Server: string; };
 export type CertificateResource = { Kind: "certificate"; Metadata: Metadata; Spec: CertificateInput; Status: CertificateStatus | null; };

@@ -58,13 +58,18 @@ try {
   await until("the menu", "return document.querySelector('nav li a')");
   await run("window.errors = []; addEventListener('error', (event) => errors.push(event.message)); addEventListener('unhandledrejection', (event) => errors.push(String(event.reason)));");
   const seen = [];
-  for (let place = 0, page = await link("nav li a", 0); page; page = await link("nav li a", (place += 1))) {
-    seen.push(await visit(page));
+  // The pages of a section appear once it is open.
+  const visited = new Set();
+  const next = () => run("const own = [...document.querySelectorAll('nav li a')].find((one) => !arguments[0].includes(one.hash)); return own && [own, own.hash]", [...visited]);
+  for (let found = await next(); found; found = await next()) {
+    visited.add(found[1]);
+    seen.push(await visit(found[0]));
     // Visit the first item in each list and all its tabs.
     const thing = await link("main .card:last-child td a", 0);
     if (!thing) continue;
     seen.push(await visit(thing));
-    for (let tab = 0, next = await link("[role=tab]", 0); next; next = await link("[role=tab]", (tab += 1))) await visit(next);
+    for (let tab = 0, own = await link("[role=tab]", 0); own; own = await link("[role=tab]", (tab += 1))) await visit(own);
+    await visit(await link(`nav li a[href="${found[1]}"]`, 0) ?? await link(".brand", 0));
   }
   console.log(`Firefox rendered ${seen.join(", ")}`);
 } catch (error) {

@@ -23,9 +23,16 @@ export async function pressAndConfirm(page, button, name) {
   await page.getByRole("dialog").getByRole("button", { name }).click();
 }
 
+/** The pages that the menu shows only while their section is open. */
+const SECTIONS = {
+  Overview: ["Timeline", "Events"], Applications: ["Git"], Nodes: ["Fleet"], Settings: ["Access", "Ingress", "Notifications"],
+  Resources: ["Services", "Containers", "Images", "Volumes", "Networks", "Traffic", "Secrets", "Other resources"],
+};
+
 /** Opens a page from the menu. */
 export async function open(page, name) {
-  await page.getByRole("navigation").getByRole("link", { name }).first().click();
+  const section = Object.keys(SECTIONS).filter((one) => SECTIONS[one].includes(name));
+  for (const link of [...section, name]) await page.getByRole("navigation").getByRole("link", { name: new RegExp(`^${link}`) }).click();
   await page.getByRole("heading", { level: 1 }).filter({ hasText: name }).waitFor();
   // Lists load after the page renders.
   await page.getByText("Loading…").first().waitFor({ state: "detached", timeout: LONG });
@@ -110,6 +117,11 @@ export const rows = (page, list, hasText) => page.getByRole("region", { name: li
 
 export const editor = (page) => page.getByRole("textbox", { name: "Compose file" });
 export const output = (page, hasText) => page.getByRole("status").filter({ hasText }).waitFor({ timeout: LONG });
+
+export async function openNew(page) {
+  await open(page, "Applications");
+  await page.getByRole("link", { name: "New application" }).click();
+}
 
 export async function openEditor(page, application) {
   await open(page, "Applications");

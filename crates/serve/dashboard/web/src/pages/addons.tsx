@@ -13,7 +13,7 @@ import { ago, dateTime } from "../words";
 import { Input, readTemplate, REFRESH, useCommand } from "./catalog";
 import { Members } from "./plans";
 
-function Readiness({ addon: { Members: members, Problems: problems } }: { addon: Addon }) {
+export function Readiness({ addon: { Members: members, Problems: problems } }: { addon: Addon }) {
   const ready = members.filter((member) => member.Ready).length;
   const isGood = ready > 0 && ready === members.length && problems.length === 0;
   return <State state={`${ready} of ${members.length} members ready`} as={isGood ? "good" : "bad"} />;
@@ -119,9 +119,9 @@ function Details({ name }: { name: string }) {
 function All() {
   const [all, error] = usePolled((signal) => read("here", "ListAddons", {}, signal), 3_000);
   return (
-    <Page title="Add-ons" actions={<a class="button main" href={to("catalog")}>Create</a>}>
+    <Page title="Databases" actions={<a class="button main" href={to("catalog")}>Create</a>}>
       <Trouble text={error} />
-      <Card title="Databases and message brokers">
+      <Card title="Add-ons">
         <List label="add-ons" none="No add-ons." head={["Name", "Type", "State", "Backups", "Clients"]}
           rows={all?.map((addon) => ({
             key: addon.Name,

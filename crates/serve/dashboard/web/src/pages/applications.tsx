@@ -7,9 +7,10 @@ import { applicationOf, ContainerLink, ImageLink, NodeLink, useContainers, type 
 import { lazy } from "../lazy";
 import { count, services, type Service } from "../live";
 import { Logs } from "../logs";
+import { readRepositories, repositoryOf } from "../repositories";
 import { to } from "../route";
 import { Addresses, useRoutes } from "../routes";
-import { Card, Facts, List, Opener, Page, State, Tabs, chosenTab, Trouble, usePolled } from "../ui";
+import { Card, List, Page, State, Tabs, chosenTab, Trouble, usePolled } from "../ui";
 import { many } from "../words";
 import { Happened, isAbout } from "./events";
 import { ServiceList } from "./services";
@@ -36,9 +37,11 @@ function Whole({ own, containers, isStarted }: { own: Service[]; containers: Mem
   const running = meant.filter((service) => count(service).running + count(service).done >= count(service).wanted).length
     + containers.filter(({ container }) => container.State === "running").length;
   const all = meant.length + containers.length;
+  if (own.length + containers.length === 0) return <State state="not deployed" as="off" />;
   if (all === 0 && isStarted) return <State state="jobs only" as="good" />;
   if (running === 0 && (all === 0 || containers.length === all)) return <State state="stopped" as="off" />;
-  return <State state={`${running} of ${all} running`} as={running === all ? "good" : running === 0 ? "bad" : "busy"} />;
+  const unit = containers.length === 0 ? "service" : meant.length === 0 ? "container" : "workload";
+  return <State state={`${running} of ${many(all, unit)} running`} as={running === all ? "good" : running === 0 ? "bad" : "busy"} />;
 }
 
 export function Applications() {
@@ -51,8 +54,12 @@ export function Applications() {
   };
   for (const service of services.value.values()) if (service.Application) of(service.Application).own.push(service);
   for (const member of all ?? []) of(applicationOf(member.container.Labels)).containers.push(member);
-  const routes = useRoutes([...services.value.values()]);
-  const routesTo = (own: Service[]) => routes.filter((route) => own.some((service) => service.Name === route.Service));
+  const [repositories = []] = usePolled(readRepositories, 5_000);
+  // A repository whose first build runs or has failed has no services yet.
+  const ofGit = new Map(repositories.map((one) => [one.Metadata.Name, one.Status?.Environments?.[0]]));
+  for (const name of ofGit.keys()) of(name);
+  const routes = Map.groupBy(useRoutes([...services.value.values()]), (route) => route.Service);
+  const routesTo = (own: Service[]) => own.flatMap((service) => routes.get(service.Name) ?? []);
   const isStarted = useStarted();
   const isOn = (name: string) => isStarted(of(name).own) || of(name).containers.some(({ container }) => container.State === "running");
   const rows = [...names].sort(([a], [b]) => Number(isOn(b)) - Number(isOn(a)) || a.localeCompare(b)).map(([name, { own, containers }]) => ({
@@ -64,48 +71,59 @@ export function Applications() {
       routesTo(own).length > 0 && <Addresses of={routesTo(own)} />,
       <Whole own={own} containers={containers} isStarted={isStarted(own)} />,
       [own.length > 0 && many(own.length, "service"), containers.length > 0 && many(containers.length, "container")].filter(Boolean).join(", "),
+      ofGit.get(name)?.State === "failed" ? <State state="latest commit failed" as="bad" /> : ofGit.get(name)?.DeployedCommit.slice(0, 12),
     ],
   }));
   return (
-    <Page title="Applications" actions={<><Opener open={async () => (await import("../run-image")).askToRun()}>Run an image</Opener><a class="button main" href={to("deploy")}>Deploy</a></>}>
+    <Page title="Applications" actions={<a class="button main" href={to("new")}>New application</a>}>
       <Trouble text={trouble} />
       <Card title={many(rows.length, "application")}>
-        <List label="applications" none="No applications yet. Run `gantry up` to deploy one from a Compose file." head={["Name", "Address", "State", "Workloads"]} rows={rows} />
+        <List label="applications" none="No applications yet. Click New application, or run `gantry up`." head={["Name", "Address", "State", "Workloads", "Commit"]} rows={rows} />
       </Card>
     </Page>
   );
 }
 
-const Commits = lazy(() => import("../git-state"));
+const Summary = lazy(() => import("../application-summary"));
 const ImageUpdates = lazy(() => import("../image-updates"));
-const TABS = ["Parts", "Domains", "Releases", "Log", "Usage", "Timeline", "Events"];
+const Variables = lazy(async () => ({ default: (await import("./application-tabs")).Variables }));
+const Data = lazy(async () => ({ default: (await import("./application-tabs")).Data }));
+const GitDeployments = lazy(async () => ({ default: (await import("./git")).Deployments }));
+const GitSettings = lazy(async () => ({ default: (await import("./git")).RepositorySettings }));
+const TABS = ["Parts", "Deployments", "Log", "Usage", "Variables", "Domains", "Data", "Timeline", "Events", "Settings"];
 
 export function ApplicationPage({ name }: { name: string }) {
   const page = ["applications", name];
-  const tab = chosenTab(TABS, page);
   const own = [...services.value.values()].filter((service) => service.Application === name).sort((a, b) => a.Name.localeCompare(b.Name));
   const { all, trouble } = useOwnContainers(`com.docker.compose.project=${name}`);
   const containers = all ?? [];
   const routes = useRoutes(own);
   const isStarted = useStarted()(own);
-  if (own.length + containers.length === 0) {
+  const [repository, , again] = usePolled(() => repositoryOf(name), 3_000, name);
+  // A preview has no settings of its own.
+  const isProduction = repository?.Metadata.Name === name;
+  const isEmpty = own.length + containers.length === 0;
+  if (isEmpty && !repository) {
     return (
       <Page kind="Application" title={name}>
         <Trouble text={trouble} />
         <p>{all ? <>This application has no services or containers. <a href={to(...page, "log")}>Search the logs that are kept</a></> : "Loading…"}</p>
-        {all && tab === "Log" && <Logs of={[]} services={{ application: name }} />}
+        {all && chosenTab(TABS, page) === "Log" && <Logs of={[]} services={{ application: name }} />}
       </Page>
     );
   }
   // Only services have routes, releases and a history.
-  const tabs = own.length > 0 ? TABS : TABS.filter((name) => !["Domains", "Releases", "Timeline"].includes(name));
+  const available = own.length > 0 ? TABS : isEmpty ? ["Deployments", "Settings"] : ["Parts", "Log", "Usage", "Events"];
+  const tabs = available.filter((one) => one !== "Settings" || isProduction);
+  const tab = chosenTab(tabs, page);
   const short = (service: Service) => service.Name.replace(`${name}_`, "");
   const called = ({ container }: Member) => container.Names[0]?.slice(1) ?? container.Id;
   return (
-    <Page kind="Application" title={name} actions={own.length > 0 ? ofServices(name, own, isStarted) : ofContainers(name, containers)}>
+    <Page kind="Application" title={name} actions={own.length > 0 ? ofServices(name, own, isStarted) : !isEmpty && ofContainers(name, containers)}>
       <Trouble text={trouble} />
-      <Facts facts={[["Address", routes.length > 0 && <Addresses of={routes} />], ["State", <Whole own={own} containers={containers} isStarted={isStarted} />]]} />
-      <Commits application={name} />
+      <Summary name={name} own={own} repository={repository} facts={[
+        ["State", <Whole own={own} containers={containers} isStarted={isStarted} />], ["Address", routes.length > 0 && <Addresses of={routes} />],
+      ]} />
       <ImageUpdates application={name} />
       <Tabs names={tabs} page={page} />
       {tab === "Parts" && own.length > 0 && <Card title={many(own.length, "service")}><ServiceList isOfOne of={own} label="services" none="" /></Card>}
@@ -121,7 +139,11 @@ export function ApplicationPage({ name }: { name: string }) {
         </Card>
       )}
       {tab === "Domains" && <Domains routes={routes} />}
-      {tab === "Releases" && <Releases name={name} />}
+      {tab === "Deployments" && own.length > 0 && <Releases name={name} />}
+      {tab === "Deployments" && repository && <GitDeployments stored={repository} application={name} />}
+      {tab === "Variables" && <Variables name={name} isFromGit={!!repository} editor={repository ? to("applications", repository.Metadata.Name, "settings") : to("deploy", name)} />}
+      {tab === "Data" && <Data name={name} own={own} />}
+      {tab === "Settings" && <GitSettings stored={repository} again={again} />}
       {tab === "Log" && <Logs services={own.length > 0 ? { application: name } : undefined} of={[
         ...own.map((service) => ({ way: "here", path: `/services/${service.ID}/logs`, name: short(service), isService: true })),
         ...containers.map((member) => ({ way: member.place.way, path: `/containers/${member.container.Id}/logs`, name: called(member) })),

@@ -116,42 +116,45 @@ function Fields({ spec }: { spec?: Json }) {
       {!spec && <label>Application name<input name="name" required maxLength={24} pattern="[a-z][a-z0-9\-]*" title="Lowercase letters, digits and hyphens" /></label>}
       <label>Repository URL<input name="url" required defaultValue={spec?.URL} placeholder="https://git.example.org/team/shop.git" /></label>
       <label>Branch<input name="branch" required defaultValue={spec?.Branch ?? "main"} /></label>
-      <label>Tag or pattern to deploy instead<input name="tag" defaultValue={spec?.Tag} placeholder="Optional. For example: v*" /></label>
-      <label>Fixed commit to deploy instead<input name="commit" defaultValue={spec?.Commit} placeholder="Optional" /></label>
-      <label>Directory<input name="directory" defaultValue={spec?.Directory} placeholder="The repository's root" /></label>
       <label>Variables, as in a .env file<textarea name="variables" rows={3} spellcheck={false} defaultValue={formatEnv(hide(spec?.Variables))} placeholder="NAME=VALUE" /></label>
       <label>Secret variables. An empty value stays as it is
         <textarea name="secret-variables" data-secret rows={2} spellcheck={false} autocomplete="off" defaultValue={withoutValues(spec?.SecretVariables)} placeholder="NAME=VALUE" />
       </label>
-      <label>Provider, for commit statuses
-        <select name="provider">{options([["", "None"], ["github", "GitHub"], ["gitlab", "GitLab"], ["gitea", "Gitea or Forgejo"]], spec?.Provider ?? "")}</select>
-      </label>
-      <label>Base URL of the provider's API<input name="api" type="url" defaultValue={spec?.APIURL} placeholder="Derived from the repository URL" /></label>
       <label>Access token<input name="token" type="password" autocomplete="new-password" placeholder={kept(spec?.TokenSecret)} /></label>
       <label>Webhook secret<input name="webhook" type="password" autocomplete="new-password" placeholder={kept(spec?.WebhookSecret)} /></label>
-      <label>Host key of the SSH server<input name="host-key" defaultValue={spec?.HostKey} placeholder="The key of the first connection" /></label>
-      <label>Maximum size of a checkout in MiB<input name="max-size" type="number" min={0} step="any" required defaultValue={String((spec?.MaxSize ?? 2 ** 31) / 2 ** 20)} /></label>
-      <label>Seconds between checks, or 0 for webhooks only<input name="poll" type="number" min={0} required defaultValue={spec?.PollSeconds ?? 60} /></label>
-      <label>Memory limit of each build step in MiB, or -1 for none
-        <input name="build-memory" type="number" min={-1} step="any" defaultValue={spec?.BuildMemory ? String(spec.BuildMemory < 0 ? -1 : spec.BuildMemory / 2 ** 20) : ""} placeholder="Half of the leader's memory" />
-      </label>
-      <label>Branches with previews<input name="previews" defaultValue={previews?.Branches} placeholder="None. For example: feature/*" /></label>
-      <label>Previews of pull requests from forks
-        <select name="forks">{options([["no", "No"], ["yes", "Yes, without secrets or variables"]], previews?.Forks ? "yes" : "no")}</select>
-      </label>
-      <label>Variables of branch previews, which get no others
-        <textarea name="preview-variables" rows={3} spellcheck={false} defaultValue={formatEnv(hide(previews?.Variables))} placeholder="NAME=VALUE" />
-      </label>
-      <label>Their secret variables
-        <textarea name="preview-secret-variables" data-secret rows={2} spellcheck={false} autocomplete="off" defaultValue={withoutValues(previews?.SecretVariables)} placeholder="NAME=VALUE" />
-      </label>
-      <label>Add-ons of which each preview gets its own
-        <input name="addons" defaultValue={Object.entries(previews?.Addons ?? {}).map((entry) => entry.join("=")).join(", ")} placeholder="NAME for an empty one, or NAME=copy" />
-      </label>
-      <label>External secrets, configs and add-ons that branch previews may use<input name="allow" defaultValue={previews?.Allow?.join(", ")} placeholder="None. Separate names with commas." /></label>
-      <label>Domain of previews<input name="domain" defaultValue={previews?.Domain} placeholder="Optional" /></label>
-      <label>Hours until a preview expires<input name="ttl" type="number" min={0} step="any" required defaultValue={String((previews?.TTLSeconds ?? 259_200) / 3600)} /></label>
-      <label>Maximum number of previews<input name="max" type="number" min={0} max={20} required defaultValue={previews?.Max ?? 5} /></label>
+      <details open={!!spec}>
+        <summary>More settings: tags, commit statuses, limits and previews</summary>
+        <label>Tag or pattern to deploy instead<input name="tag" defaultValue={spec?.Tag} placeholder="Optional. For example: v*" /></label>
+        <label>Fixed commit to deploy instead<input name="commit" defaultValue={spec?.Commit} placeholder="Optional" /></label>
+        <label>Directory<input name="directory" defaultValue={spec?.Directory} placeholder="The repository's root" /></label>
+        <label>Provider, for commit statuses
+          <select name="provider">{options([["", "None"], ["github", "GitHub"], ["gitlab", "GitLab"], ["gitea", "Gitea or Forgejo"]], spec?.Provider ?? "")}</select>
+        </label>
+        <label>Base URL of the provider's API<input name="api" type="url" defaultValue={spec?.APIURL} placeholder="Derived from the repository URL" /></label>
+        <label>Host key of the SSH server<input name="host-key" defaultValue={spec?.HostKey} placeholder="The key of the first connection" /></label>
+        <label>Maximum size of a checkout in MiB<input name="max-size" type="number" min={0} step="any" required defaultValue={String((spec?.MaxSize ?? 2 ** 31) / 2 ** 20)} /></label>
+        <label>Seconds between checks, or 0 for webhooks only<input name="poll" type="number" min={0} required defaultValue={spec?.PollSeconds ?? 60} /></label>
+        <label>Memory limit of each build step in MiB, or -1 for none
+          <input name="build-memory" type="number" min={-1} step="any" defaultValue={spec?.BuildMemory ? String(spec.BuildMemory < 0 ? -1 : spec.BuildMemory / 2 ** 20) : ""} placeholder="Half of the leader's memory" />
+        </label>
+        <label>Branches with previews<input name="previews" defaultValue={previews?.Branches} placeholder="None. For example: feature/*" /></label>
+        <label>Previews of pull requests from forks
+          <select name="forks">{options([["no", "No"], ["yes", "Yes, without secrets or variables"]], previews?.Forks ? "yes" : "no")}</select>
+        </label>
+        <label>Variables of branch previews, which get no others
+          <textarea name="preview-variables" rows={3} spellcheck={false} defaultValue={formatEnv(hide(previews?.Variables))} placeholder="NAME=VALUE" />
+        </label>
+        <label>Their secret variables
+          <textarea name="preview-secret-variables" data-secret rows={2} spellcheck={false} autocomplete="off" defaultValue={withoutValues(previews?.SecretVariables)} placeholder="NAME=VALUE" />
+        </label>
+        <label>Add-ons of which each preview gets its own
+          <input name="addons" defaultValue={Object.entries(previews?.Addons ?? {}).map((entry) => entry.join("=")).join(", ")} placeholder="NAME for an empty one, or NAME=copy" />
+        </label>
+        <label>External secrets, configs and add-ons that branch previews may use<input name="allow" defaultValue={previews?.Allow?.join(", ")} placeholder="None. Separate names with commas." /></label>
+        <label>Domain of previews<input name="domain" defaultValue={previews?.Domain} placeholder="Optional" /></label>
+        <label>Hours until a preview expires<input name="ttl" type="number" min={0} step="any" required defaultValue={String((previews?.TTLSeconds ?? 259_200) / 3600)} /></label>
+        <label>Maximum number of previews<input name="max" type="number" min={0} max={20} required defaultValue={previews?.Max ?? 5} /></label>
+      </details>
     </>
   );
 }
@@ -179,7 +182,7 @@ function Settings({ stored, then }: { stored?: Json; then: (name: string) => voi
   };
   return (
     <Card title={stored ? "Settings" : "Add a repository"}>
-      <form onSubmit={submit}>
+      <form class="narrow" onSubmit={submit}>
         {fields}
         <RegistryMenu all={registries} value={registry} onChange={setRegistry} />
         {isOthers && <label class="choice"><input name="take-over" type="checkbox" /> Deploy with my permissions instead of those of {stored.Spec.User}</label>}
@@ -202,6 +205,55 @@ function Output({ repository, number }: { repository: string; number: number }) 
   return <pre ref={box} class="document" tabIndex={0}>{text}</pre>;
 }
 
+/** Lists the deployments of a repository, or those of one of its applications, and shows the output of one. */
+export function Deployments({ stored, application }: { stored: Json; application?: string }) {
+  const name = stored.Metadata.Name;
+  const page = application ? ["applications", application, "deployments"] : ["git", name];
+  const own = environments(stored).filter((one) => !application || one.Application === application);
+  const all = own.flatMap((one) => (one.History ?? []).map((past: Json) => ({ ...past, Application: one.Application }))).sort((a, b) => b.Number - a.Number);
+  const shown = all.find((one) => one.Number === Number(route.value[page.length])) ?? all.find((one) => one.Application === (application ?? name));
+  return shown && (
+    <>
+      <Card title={`Output of deployment ${shown.Number}, of ${shown.Application}`}><Output key={shown.Number} repository={name} number={shown.Number} /></Card>
+      <Card title="Deployments from Git">
+        <List label="deployments" none="" head={["Number", "Application", "Commit", "State", "Started"]}
+          rows={all.map((one) => ({
+            key: String(one.Number),
+            cells: [<a href={to(...page, String(one.Number))}>{one.Number}</a>, !application && one.Application, short(one.Commit), state(one), ago(one.StartedAt)],
+          }))} />
+      </Card>
+    </>
+  );
+}
+
+function Connection({ stored: { Metadata: { Name: name }, Spec: spec, Status: status } }: { stored: Json }) {
+  return (
+    <Facts facts={[
+      ["URL", spec.URL],
+      ["Deploys as", spec.User],
+      ["Deploy key", spec.DeployKey && <code>{spec.DeployKey}</code>],
+      ["Host key", spec.DeployKey && <code>{spec.HostKey || status?.KnownHosts}</code>],
+      ["Webhook", spec.WebhookSecret && <><code>/webhooks/{name}</code> at the dashboard's address ({status?.Webhooks ?? 0} received)</>],
+    ]} />
+  );
+}
+
+const saved = (again: () => void) => (name: string) => {
+  tell(`Saved ${name}`);
+  again();
+};
+
+/** The tab of an application's page. */
+export function RepositorySettings({ stored, again }: { stored: Json; again: () => void }) {
+  return (
+    <>
+      <Connection stored={stored} />
+      <div class="actions"><a class="button" href={to("git", stored.Metadata.Name)}>View previews, redeploy or remove the repository</a></div>
+      <Settings stored={stored} then={saved(again)} />
+    </>
+  );
+}
+
 function Repository({ name }: { name: string }) {
   const path = `${REPOSITORIES}/${encodeURIComponent(name)}`;
   const [stored, error, again] = usePolled<Json>((signal) => get("here", path, signal), 2_000, name);
@@ -215,42 +267,19 @@ function Repository({ name }: { name: string }) {
         text="The previews and their volumes are removed. The application keeps running." />
     </>
   );
-  const deployments = environments(stored).flatMap((one) => (one.History ?? []).map((own: Json) => ({ ...own, Application: one.Application }))).sort((a, b) => b.Number - a.Number);
-  const shown = deployments.find((one) => one.Number === Number(route.value[2])) ?? deployments.find((one) => one.Application === name);
   return (
     <Page kind="Git repository" title={name} actions={actions}>
       <Trouble text={error || stored.Status?.Error} />
-      <Facts facts={[
-        ["URL", spec.URL],
-        ["Deploys as", spec.User],
-        ["Deploy key", spec.DeployKey && <code>{spec.DeployKey}</code>],
-        ["Host key", spec.DeployKey && <code>{spec.HostKey || stored.Status?.KnownHosts}</code>],
-        ["Webhook", spec.WebhookSecret && <><code>/webhooks/{name}</code> at the dashboard's address ({stored.Status?.Webhooks ?? 0} received)</>],
-      ]} />
+      <Connection stored={stored} />
       <Card title="Environments">
         <List label="environments" none="The repository has not been checked yet." head={["Application", "Ref", "Commit", "State", "Running", "Updated"]}
           rows={environments(stored).filter((one) => one.State !== "inactive").map((one) => ({
             key: one.Application,
-            cells: [one.DeployedCommit ? <ApplicationLink name={one.Application} /> : one.Application, reference(one.Ref), short(one.Commit), state(one),
-              short(one.DeployedCommit), one.UpdatedAt && ago(one.UpdatedAt)],
+            cells: [<ApplicationLink name={one.Application} />, reference(one.Ref), short(one.Commit), state(one), short(one.DeployedCommit), one.UpdatedAt && ago(one.UpdatedAt)],
           }))} />
       </Card>
-      {shown && (
-        <>
-          <Card title={`Output of deployment ${shown.Number}, of ${shown.Application}`}><Output key={shown.Number} repository={name} number={shown.Number} /></Card>
-          <Card title="Deployments">
-            <List label="deployments" none="" head={["Number", "Application", "Commit", "State", "Started"]}
-              rows={deployments.map((one) => ({
-                key: String(one.Number),
-                cells: [<a href={to("git", name, String(one.Number))}>{one.Number}</a>, one.Application, short(one.Commit), state(one), ago(one.StartedAt)],
-              }))} />
-          </Card>
-        </>
-      )}
-      <Settings stored={stored} then={() => {
-        tell(`Saved ${name}`);
-        again();
-      }} />
+      <Deployments stored={stored} />
+      <Settings stored={stored} then={saved(again)} />
     </Page>
   );
 }

@@ -99,7 +99,7 @@ function askToSilence(alert: Alert): void {
   ask({ title: `Silence ${matcher}`, verb: "Silence", input: { label: "Duration (hours)", value: "1", type: "number", min: 1 }, command: (hours) => `gantry alert silence ${quoted(matcher)} --duration ${hours}h`, run });
 }
 
-function Alarm({ alert }: { alert: Alert }) {
+export function Alarm({ alert }: { alert: Alert }) {
   // The advice may end with a command.
   const [, advice = "", command] = /^(.*?)(?:`([^`]+)`)?$/s.exec(alert.Advice) ?? [];
   const service = [...services.value.values()].find((service) => service.Name === alert.About);

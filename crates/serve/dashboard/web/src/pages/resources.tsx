@@ -31,7 +31,7 @@ async function readAll(signal: AbortSignal): Promise<[KindInfo, Resource[]][]> {
 export function Resources() {
   const [kinds, error, again] = usePolled(readAll, 10_000);
   return (
-    <Page title="Resources">
+    <Page title="Other resources">
       <Trouble text={error} />
       {kinds?.map(([{ Kind: kind, Description: description }, all]) => (
         <Card key={kind} title={`${kind}: ${description}`}>

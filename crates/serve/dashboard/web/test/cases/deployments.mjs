@@ -75,8 +75,8 @@ export async function templates(page) {
   await press(page, "Install");
   await see(page, "Installation complete");
   await see(page, "addons: {ETCD_URL: etcd}");
-  await open(page, "Add-ons");
-  await inspect(page, "Add-ons");
+  await open(page, "Databases");
+  await inspect(page, "Databases");
   await follow(page, "etcd");
   await press(page, "Show URL");
   await see(page, /http:\/\/app:\w{64}@etcd:2379/);
@@ -107,10 +107,20 @@ export async function git(page, address) {
   await page.getByLabel("Branch", { exact: true }).fill("missing");
   await press(page, "Add and deploy");
   await see(page, "the repository has no branch missing");
+  // The application has a page before it has services.
+  await open(page, "Applications");
+  await follow(page, "shop");
+  await page.getByRole("list", { name: "Failures" }).getByText("has no branch missing").waitFor();
+  await tab(page, "Settings");
   await page.getByLabel("Branch", { exact: true }).fill("main");
   await press(page, "Save and deploy");
-  await cell(page, "environments", "deployed");
+  await see(page, "1 of 1 service running");
+  await tab(page, "Deployments");
   await see(page, "as release 1");
+  await inspect(page, "an application from Git");
+  await open(page, "Git");
+  await follow(page, "shop");
+  await cell(page, "environments", "deployed");
   await see(page, "/webhooks/shop");
   await inspect(page, "a repository");
   await pressAndConfirm(page, "Redeploy", "Redeploy");
@@ -140,7 +150,7 @@ export async function takeOver(page) {
 export async function rollbackWithData(page) {
   await open(page, "Applications");
   await follow(page, "shop");
-  await tab(page, "Releases");
+  await tab(page, "Deployments");
   await press(page, "Roll back with data");
   await see(page, "gantry rollback --with-data --project-name shop 1");
   await inspect(page, "a rollback with data");

@@ -81,7 +81,7 @@ export async function built(page) {
   await page.getByRole("link", { name: "built", exact: true }).click();
   // No registry has the built image, so it must be reused.
   await submit(page, "Pull and redeploy", {}, "Pull and redeploy");
-  await tab(page, "Releases");
+  await tab(page, "Deployments");
   await rows(page, "releases", /^1/).getByRole("button", { name: "Build log" }).click();
   await see(page, "compiled 42");
   await inspect(page, "releases");

@@ -1,7 +1,7 @@
 // Cases for the forms of everyday work. `acceptance/tests/dashboard/forms.rs` checks their effects.
 
 import { readFileSync } from "node:fs";
-import { cell, check, deploy, editor, fillIn, hasValue, inspect, LONG, open, openEditor, overhear, press, rows, see, submit, tab } from "../steps.mjs";
+import { cell, check, deploy, editor, fillIn, hasValue, inspect, LONG, open, openEditor, openNew, overhear, press, rows, see, submit, tab } from "../steps.mjs";
 
 const link = (page, name) => page.getByRole("main").getByRole("link", { name, exact: true }).first().click();
 const CREDENTIALS = "Registry credentials";
@@ -38,7 +38,7 @@ async function upload(page, name, buffer, fields) {
 
 /** Starts on a server that has no cluster yet. */
 export async function runImage(page) {
-  await open(page, "Applications");
+  await openNew(page);
   await refused(page, "Run an image", { "Application name": "blog", Image: "sample:1", Environment: "A=1\nB" }, "Open in editor", "Line 2: expected NAME=VALUE");
   await submit(page, "Run an image", {
     "Application name": "blog", Image: "sample:1", Domains: "blog.test", "Container port": "80", "Published ports": "8099:80",
@@ -66,7 +66,7 @@ export async function credentials(page) {
     await submit(page, "Add registry credentials", { Name, Registry: `https://${process.env.REGISTRY}/`, Username: "anna", Password }, "Add");
   }
   await cell(page, "secrets", process.env.REGISTRY);
-  await open(page, "Applications");
+  await openNew(page);
   await submit(page, "Run an image", { "Application name": "blog", Image: process.env.IMAGE, [CREDENTIALS]: "right" }, "Open in editor");
   check((await page.getByLabel(CREDENTIALS).inputValue()) === "right", "the editor has lost the credentials");
   await deploy(page, "create service app");
@@ -143,6 +143,7 @@ export async function gitSettings(page) {
   await submit(page, "Add registry credentials", { Name: "hub", Username: "anna", Password: "grün" }, "Add");
   const add = async (fields) => {
     await open(page, "Git");
+    await page.getByText("More settings").click();
     await page.getByLabel(CREDENTIALS).selectOption("hub");
     for (const [label, value] of Object.entries({ "Application name": "shop", "Repository URL": "http://127.0.0.1:1/team/shop.git", ...fields })) await page.getByLabel(label).fill(value);
     await page.getByLabel("Provider, for").selectOption("gitea");
@@ -247,7 +248,7 @@ export async function destination(page) {
 
 /** Run as bob, who may deploy for team a, and view the nodes and root's application `shop`. */
 export async function team(page) {
-  await open(page, "Applications");
+  await openNew(page);
   await submit(page, "Run an image", { "Application name": "blog", Image: "sample:1" }, "Open in editor");
   await deploy(page, "create service app");
   const container = async (service) => {

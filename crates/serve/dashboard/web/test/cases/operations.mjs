@@ -125,7 +125,7 @@ export async function remove(page) {
   await confirm("Stop");
   await press(page, "Start");
   await confirm("Start");
-  await see(page, "2 of 2 running");
+  await see(page, "2 of 2 services running");
   await press(page, "Remove");
   for (const text of ["2 services: shop_web, shop_worker", "1 network: shop_default", "1 release"]) await see(page, text);
   await page.getByLabel("Also remove 1 volume and all its data").check();
@@ -170,7 +170,7 @@ export async function drain(page) {
   await confirm("Activate");
   await page.getByRole("button", { name: "Drain" }).waitFor();
   await page.getByRole("dialog").waitFor({ state: "detached" });
-  await key(page, "link", "Services");
+  await key(page, "link", "Resources");
   await title("Services");
   await key(page, "link", "shop_web");
   await key(page, "tab", "Tasks");

@@ -1,8 +1,8 @@
 // Cases that visit the pages and follow their links.
 
-import { cell, check, curve, findings, follow, inspect, LONG, open, overhear, press, see, tab } from "../steps.mjs";
+import { cell, check, curve, findings, follow, inspect, LONG, open, openNew, overhear, press, see, tab } from "../steps.mjs";
 
-const PAGES = ["Overview", "Applications", "Add-ons", "Services", "Containers", "Nodes", "Traffic", "Ingress", "Networks", "Volumes", "Images", "Secrets", "Access", "Notifications", "Timeline", "Events"];
+const PAGES = ["Overview", "Applications", "Databases", "Services", "Containers", "Nodes", "Traffic", "Ingress", "Networks", "Volumes", "Images", "Secrets", "Access", "Notifications", "Timeline", "Events"];
 
 /** Both `talker` tasks log an error, then 3000 lines, then one tick per second. */
 async function logs(page) {
@@ -83,8 +83,15 @@ export async function pages(page) {
     if (shots && ["overview", "traffic"].includes(file)) await page.screenshot({ path: `${shots}/${file}.png` });
     await inspect(page, name);
   }
-  await open(page, "Services");
-  await page.getByRole("link", { name: "shop_web" }).click();
+  check((await page.locator("#pages > ul > li").count()) <= 7, "the menu has more than seven sections");
+  await openNew(page);
+  await see(page, "From the catalog");
+  await inspect(page, "New application");
+  await page.getByLabel("Find anything").fill("SHOP");
+  await page.keyboard.press("Enter");
+  for (const kind of ["Application", "Service", "Container", "Volume", "Network"]) await cell(page, "results", kind);
+  await inspect(page, "Search");
+  await page.getByRole("link", { name: "shop_web", exact: true }).click();
   for (const tab of ["Logs", "Usage", "Spec", "Tasks"]) {
     await page.getByRole("tab", { name: tab }).click();
     if (tab === "Usage") {
@@ -114,12 +121,15 @@ export async function things(page) {
   await page.reload();
   await open(page, "Applications");
   await follow(page, "shop");
-  for (const tab of ["Logs", "Usage", "Releases"]) {
+  await see(page, /^2, .* by root$/);
+  for (const tab of ["Logs", "Usage", "Variables", "Data", "Deployments"]) {
     await page.getByRole("tab", { name: tab }).click();
     // The log combines both services.
     if (tab === "Logs") for (const text of [/^web\.\d/, /^worker\.\d/]) await see(page, text);
     if (tab === "Usage") await see(page, "CPU");
-    if (tab === "Releases") await see(page, "2 releases");
+    if (tab === "Variables") await cell(page, "variables", "••••••");
+    if (tab === "Data") await cell(page, "volumes", "shop_data");
+    if (tab === "Deployments") await see(page, "2 releases");
     await inspect(page, `application, ${tab}`);
   }
   await press(page, "Roll back");
