@@ -111,7 +111,7 @@ fn install(it: &Fixture) {
     let greedy = "catalog install team/greedy greedy -s GREETING=Hi -s PORT=8081";
     let allow = "--allow host-mount=/etc/passwd:ro";
     assert!(cli.fails(&format!("{greedy} --allow host-mount=/etc:ro")).err.contains(allow));
-    assert!(limited.fails(&format!("{greedy} {allow}")).err.contains("only an administrator"));
+    assert!(limited.fails(&format!("{greedy} {allow} --dry-run")).err.contains("only an administrator"));
     cli.ok(&format!("{greedy} {allow}"));
 }
 
@@ -131,7 +131,7 @@ const DOKPLOY_COMPOSE: &str = r#"
 services:
   web:
     image: sample:1
-    command: [sh, -c, 'echo "$$0 $$KEY $$URL $$(cat /site/text)" > /index.html; exec /bin/busybox httpd -f -p 81 -h /', "${KEY}"]
+    command: [sh, -c, 'printf %s "$$0 $$KEY $$URL $$(cat /site/text)" > /index.html; exec /bin/busybox httpd -f -p 81 -h /', "${KEY}"]
     env_file: .env
     stop_signal: SIGKILL
     volumes: ["../files/site:/site"]

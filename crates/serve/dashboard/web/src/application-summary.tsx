@@ -18,8 +18,9 @@ export default function Summary({ name, own, repository, facts }: { name: string
   const [release, deployment] = [all?.find((one) => one.State === "succeeded"), status?.Deployments.at(-1)];
   const git = repository?.Status?.Environments?.find((one) => one.Application === name);
   const deployments = to("applications", name, "deployments");
+  const reasons = [deployment?.Error, ...(deployment?.Failures ?? []).map((one) => `${one.Service}: ${one.Reason}`)].filter(Boolean);
   const failures = [
-    deployment?.State === "failed" && `The deployment from ${ago(deployment.StartedAt)} failed: ${deployment.Error}`,
+    deployment?.State === "failed" && `The deployment from ${ago(deployment.StartedAt)} failed: ${reasons.join("; ")}`,
     git?.State === "failed" && `Commit ${short(git.Commit)} failed to deploy.`,
     repository?.Status?.Error,
   ].filter(Boolean);

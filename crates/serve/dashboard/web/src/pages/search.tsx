@@ -71,7 +71,7 @@ export default function Search({ text }: { text: string }) {
       <Trouble text={error || (ofNodes?.silent ?? "")} />
       <Card title={ofNodes && (ofCluster || error) ? many(found.length, "result") : "Searching…"}>
         <List label="results" none="" head={["Name", "Kind", "Details"]}
-          rows={found.map(([key, { kind, name, path, detail }]) => ({ key, cells: [<a href={to(...path)}>{name}</a>, kind, detail] }))} />
+          rows={found.map(([key, { kind, name, path, detail }]) => ({ key, text: `${name} ${kind} ${detail ?? ""}`, cells: [<a href={to(...path)}>{name}</a>, kind, detail] }))} />
       </Card>
     </Page>
   );
