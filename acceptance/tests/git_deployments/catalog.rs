@@ -168,6 +168,8 @@ fn dokploy(it: &Fixture) {
     assert_eq!(key.len(), 20);
     let page = |host: &str| format!("{key} {key} db://{key}@{host} {{{{{key}}}}} ${{other}}");
     it.await_page("one.test", &page("one.test"));
+    let taken = cli.fails("catalog install public/old other --set main_domain=ONE.test").err;
+    assert!(taken.contains("already the address of the service app_web"), "{taken}");
     cli.ok("catalog install public/page app --set main_domain=two.test");
     it.await_page("two.test", &page("two.test"));
     cli.ok("rollback -p app");

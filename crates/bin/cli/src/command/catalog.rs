@@ -120,6 +120,10 @@ fn show(Entry { name, template, stored }: Entry, wants_file: bool) -> Result<()>
         toml.for_each(|line| table::out(&format!("\n# {line}")));
         return Ok(());
     }
+    for line in [&template.description, &template.website].into_iter().filter(|it| !it.is_empty()) {
+        table::line(line);
+    }
+    table::line("");
     let columns =
         [("PARAMETER", "Name"), ("TYPE", "Type"), ("DEFAULT", "Default"), ("DESCRIPTION", "Description")];
     let mut rows = List::new(&columns, "Name");

@@ -4,15 +4,17 @@ use super::{Entry, Install};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
-use crate::project;
+use crate::{project, routes};
 use crate::template::object_name;
 use crate::up::{self, Options, Origin};
 use gantry_compose::{Project, Variables};
+use gantry_endpoints::applications::{IngressRoute, ListRoutes};
 use serde_json::Value;
 
-/// The label with the template's name, on an application's containers.
+/// The label with the template's name, on an application's services. Unlike those of containers, their labels
+/// change without a restart.
 const LABEL_TEMPLATE: &str = "org.gantry.template";
-/// The label with the values of the parameters as JSON, on an application's containers.
+/// The label with the values of the parameters as JSON.
 const LABEL_VALUES: &str = "org.gantry.template.values";
 /// The label with the names of the parameters that are hostnames, separated by commas.
 const LABEL_HOSTNAMES: &str = "org.gantry.template.hostnames";
@@ -35,10 +37,26 @@ pub async fn install(
         ..Origin::default()
     };
     let mut project = load(entry, file, name, &values)?;
+    check_routes_are_free(&project, context).await?;
     // Do not record a Compose file that does not exist.
     project.files.clear();
     project.dir.clone_from(&origin.text);
     up::run(project, &Options { dry_run: options.dry_run, ..Options::exact(origin) }, context).await
+}
+
+/// Fails if another application has one of the project's routes. Services may share a route on purpose, but a
+/// template would get a part of someone else's requests.
+async fn check_routes_are_free(project: &Project, context: &Context) -> Result<()> {
+    let wanted = Vec::from_iter(project.services.values().flat_map(routes::hosts));
+    let all = project::if_in_cluster(context.client.call(ListRoutes {}).await, context).await?;
+    let own = project::chosen(&project.name, &[], context).await?;
+    let is_taken = |route: &IngressRoute| {
+        wanted.iter().any(|it| it.eq_ignore_ascii_case(&route.route))
+            && own.iter().all(|service| service.text("Spec.Name") != route.service)
+    };
+    all.into_iter().flatten().find(is_taken).map_or(Ok(()), |IngressRoute { route, service, .. }| {
+        Err(Error::invalid(format!("{route} is already the address of the service {service}. Choose another hostname")))
+    })
 }
 
 /// Loads an untrusted template, and records its parameters for the next installation.
@@ -50,7 +68,7 @@ fn load(entry: &Entry, file: &str, name: &str, values: &Variables) -> Result<Pro
         (LABEL_HOSTNAMES, Vec::from_iter(entry.template.hostnames()).join(",")),
     ];
     for service in project.services.values_mut() {
-        service.labels.extend(labels.clone().map(|(key, value)| (key.to_owned(), value)));
+        service.deploy.get_or_insert_default().labels.extend(labels.clone().map(|(key, value)| (key.to_owned(), value)));
     }
     project.volumes.iter_mut().for_each(|(key, volume)| volume.name = object_name(name, key));
     project.networks.iter_mut().for_each(|(key, network)| network.name = object_name(name, key));
@@ -61,7 +79,7 @@ fn load(entry: &Entry, file: &str, name: &str, values: &Variables) -> Result<Pro
 async fn installed_values(entry: &Entry, name: &str, context: &Context) -> Result<Variables> {
     let template = entry.name.as_str();
     let label = |service: &Value, key: &str| {
-        service.at("Spec.TaskTemplate.ContainerSpec.Labels")[key].as_str().unwrap_or_default().to_owned()
+        service.at("Spec.Labels")[key].as_str().unwrap_or_default().to_owned()
     };
     match project::chosen(name, &[], context).await?.first() {
         None => Ok(Variables::default()),

@@ -38,8 +38,8 @@ pub async fn fetch(
         let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
         dirs.filter_map(|it| Some((it.file_name().into_string().ok()?, compose_file(&it.path())?))).collect()
     };
-    let mut templates = BTreeMap::new();
-    for (name, file) in files {
+    let (mut templates, count) = (BTreeMap::new(), files.len());
+    for (name, file) in BTreeMap::from_iter(files) {
         match read(&name, &file, context) {
             Ok(template) => drop(templates.insert(name, template)),
             Err(error) => context.warn(format!("skipping template {name:?}: {}", error.sentence())),
@@ -50,6 +50,9 @@ pub async fn fetch(
             "found no templates in {recorded}. A template is a file NAME/compose.yaml with an x-template section, or \
              with a template.toml beside it"
         )));
+    }
+    if templates.len() < count {
+        context.warn(format!("skipped {} of {count} templates", count - templates.len()));
     }
     Ok((Catalog { source: recorded }, templates))
 }
@@ -91,11 +94,11 @@ fn read(name: &str, file: &Path, context: &Context) -> Result<CatalogTemplate> {
     (stored.tags, stored.website) = (template.tags.clone(), template.website.clone());
     stored.check().map_err(|error| Error::invalid(error.to_string()))?;
     // "1" is a valid string, integer, port and hostname.
-    let required = template.parameters.iter().filter(|it| it.default.is_null());
+    let required = template.parameters.iter().filter(|it| it.default.is_null() || stored.dokploy.is_some() && it.default == "");
     let samples = required.map(|it| (it.name.clone(), "1".to_owned())).collect();
     let values = template.values(&Default::default(), &samples);
     match values.map(|values| template.project(&stored.compose, "app", &values)) {
-        // Only its hostnames and ports are required, so other values would not help.
+        // Its required parameters take any sample, so the real values would not help.
         Ok(Err(error)) if stored.dokploy.is_some() => return Err(error),
         Ok(Err(error)) => {
             context.warn(format!("template {name:?} fails to load with sample values: {}", error.sentence()));

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use toml::Value;
-use variables::{Budget, Resolver, identifier};
+use variables::{Budget, PARAMETER, Resolver, identifier};
 
 /// Where the loader finds `../files`.
 const FILES_DIR: &str = "/files";
@@ -115,7 +115,7 @@ pub(super) fn parse(toml: &str) -> Result<(Vec<Parameter>, Config)> {
     }
     let mut environment = env.as_ref().map(environment).unwrap_or_default();
     for (name, value) in &mut environment {
-        *value = resolver.resolve(value, name)?;
+        *value = resolver.define(name, value)?;
     }
     for File { file_path, content } in &mut files {
         *content = resolver.resolve(content, file_path)?;
@@ -128,7 +128,8 @@ impl Config {
     /// Loads the Compose file as the application `name`. `values` has those of all parameters.
     pub fn load(&self, compose: &str, name: &str, values: &Variables) -> Result<Project> {
         let mut budget = Budget::default();
-        let mut fill_in = |text: &str| budget.substitute(text, |_, name| Ok(values.get(name).cloned()));
+        let value_of = |reference: &str| values.get(reference.strip_prefix(PARAMETER)?);
+        let mut fill_in = |text: &str| budget.substitute(text, |_, name| Ok(value_of(name).cloned()));
         let mut literal = Variables::from([("APP_NAME".to_owned(), name.to_owned())]);
         for (name, text) in &self.environment {
             literal.insert(name.clone(), fill_in(text)?);
@@ -143,7 +144,7 @@ impl Config {
         for (name, text) in &self.environment {
             let value = budget.substitute(text, |_, reference| {
                 let (other, default) = reference.split_once(":-").unwrap_or((reference, ""));
-                let found = values.get(other).or(literal.get(other).filter(|_| other != name));
+                let found = value_of(other).or(literal.get(other).filter(|_| other != name));
                 Ok(Some(found.filter(|it| !it.is_empty()).map_or(default, String::as_str).to_owned()))
             })?;
             variables.insert(name.clone(), value);
@@ -326,7 +327,8 @@ mod tests {
 
     #[test]
     fn files_become_configs_and_directories_become_volumes() {
-        let toml = r#"config.mounts = [
+        let toml = r#"config.env.shell_variable = "other"
+        config.mounts = [
             {filePath = "/etc/a.conf", content = "${shell_variable} {{x}}"},
             {filePath = "etc/sub/b.conf", content = ""},
         ]"#;

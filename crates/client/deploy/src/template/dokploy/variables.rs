@@ -24,8 +24,16 @@ pub(super) fn identifier(text: &str) -> String {
     }
 }
 
-fn reference(name: &str) -> String {
-    format!("${{{name}}}")
+/// Marks a reference to a parameter. A file may have others with the same name, for a shell.
+pub(super) const PARAMETER: char = '=';
+
+fn reference(parameter: &str) -> String {
+    format!("${{{PARAMETER}{parameter}}}")
+}
+
+/// Returns the parameter if `text` is exactly a reference to one.
+fn parameter_in(text: &str) -> Option<&str> {
+    referenced(text)?.strip_prefix(PARAMETER)
 }
 
 /// Returns `NAME` if `text` is exactly `${NAME}`.
@@ -85,7 +93,7 @@ pub(super) struct Resolver {
 
 impl Resolver {
     pub fn new(mut definitions: BTreeMap<String, String>) -> Self {
-        definitions.entry(DOMAIN.to_owned()).or_insert_with(|| reference(DOMAIN));
+        definitions.entry(DOMAIN.to_owned()).or_insert_with(|| format!("${{{DOMAIN}}}"));
         Self { definitions, ..Self::default() }
     }
 
@@ -100,7 +108,7 @@ impl Resolver {
         if self.parameters.len() >= MAX_PARAMETERS {
             return Err(Error::invalid(format!("a template can have at most {MAX_PARAMETERS} variables")));
         }
-        let base = identifier(name);
+        let base = identifier(&name.replace("COMPOSE_", ""));
         let is_free = |name: &String| self.parameters.iter().all(|it| !it.name.eq_ignore_ascii_case(name));
         let name = std::iter::once(base.clone()).chain((2..).map(|it| format!("{base}_{it}"))).find(is_free);
         let name = name.unwrap_or(base);
@@ -109,7 +117,7 @@ impl Resolver {
     }
 
     fn kind(&self, text: &str) -> Option<Kind> {
-        self.parameters.iter().find(|it| Some(&*it.name) == referenced(text)).map(|it| it.kind)
+        self.parameters.iter().find(|it| Some(&*it.name) == parameter_in(text)).map(|it| it.kind)
     }
 
     /// Returns the parameter for the `host` of a domain. The user chooses all of it, because a part from the
@@ -122,7 +130,7 @@ impl Resolver {
             Some(name) => self.resolved.get(name),
             None => self.replaced.iter().find(|(text, _)| text == host).map(|(_, it)| it),
         };
-        let known = known.and_then(|it| referenced(it)).map(str::to_owned);
+        let known = known.and_then(|it| parameter_in(it)).map(str::to_owned);
         if let Some(name) = known.clone().filter(|it| !is_taken(it)) {
             return Ok(name);
         }
@@ -185,6 +193,20 @@ impl Resolver {
         Ok(result)
     }
 
+    /// Like [`Self::resolve`], but makes a constant or a hostname the parameter `name`.
+    pub fn define(&mut self, name: &str, text: &str) -> Result<String> {
+        let is_hostname = referenced(text) == Some(DOMAIN) && self.stack.last().is_some_and(|it| it == name);
+        let is_replaced = self.replaced.iter().any(|(host, _)| text.contains(host));
+        let parameter = if is_hostname {
+            Parameter { kind: Kind::Hostname, ..Parameter::default() }
+        } else if !text.contains("${") && is_printable(text) && !is_replaced {
+            Parameter { default: text.into(), ..Parameter::default() }
+        } else {
+            return self.resolve(text, name);
+        };
+        self.add(name, parameter).map(|name| reference(&name))
+    }
+
     fn lookup(&mut self, name: &str, owner: &str) -> Result<Option<String>> {
         if let Some(resolved) = self.resolved.get(name) {
             return Ok(Some(resolved.clone()));
@@ -197,17 +219,9 @@ impl Resolver {
                 "the variables are nested more than {MAX_DEPTH} levels deep"
             )));
         }
-        let is_replaced = self.replaced.iter().any(|(host, _)| definition.contains(host));
-        let resolved = if definition == reference(DOMAIN) {
-            reference(&self.add(name, Parameter { kind: Kind::Hostname, ..Parameter::default() })?)
-        } else if !definition.contains("${") && is_printable(&definition) && !is_replaced {
-            reference(&self.add(name, Parameter { default: definition.into(), ..Parameter::default() })?)
-        } else {
-            self.stack.push(name.to_owned());
-            let resolved = self.resolve(&definition, name)?;
-            self.stack.pop();
-            resolved
-        };
+        self.stack.push(name.to_owned());
+        let resolved = self.define(name, &definition)?;
+        self.stack.pop();
         self.resolved.insert(name.to_owned(), resolved.clone());
         Ok(Some(resolved))
     }
@@ -272,7 +286,7 @@ impl Resolver {
         self.stack.pop();
         let claims = serde_json::from_str::<serde_json::Value>(&text).ok().filter(|_| !text.contains("${"));
         let claims = claims.ok_or_else(|| invalid("the claims must be constant JSON"))?;
-        Ok(format!("jwt:{}:{claims}", referenced(&key).unwrap_or_default()))
+        Ok(format!("jwt:{}:{claims}", parameter_in(&key).unwrap_or_default()))
     }
 }
 

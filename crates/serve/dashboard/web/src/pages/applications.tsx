@@ -122,7 +122,7 @@ export function ApplicationPage({ name }: { name: string }) {
     <Page kind="Application" title={name} actions={own.length > 0 ? ofServices(name, own, isStarted) : !isEmpty && ofContainers(name, containers)}>
       <Trouble text={trouble} />
       <Summary name={name} own={own} repository={repository} facts={[
-        ["State", <Whole own={own} containers={containers} isStarted={isStarted} />], ["Address", routes.length > 0 && <Addresses of={routes} />],
+        ["Address", routes.length > 0 && <Addresses of={routes} />], ["State", <Whole own={own} containers={containers} isStarted={isStarted} />],
       ]} />
       <ImageUpdates application={name} />
       <Tabs names={tabs} page={page} />

@@ -67,7 +67,7 @@ async function readValues(template: string, name: string, signal: AbortSignal): 
   const addon = await read("here", "InspectAddon", { name }, signal).catch(() => undefined);
   if (addon?.Template === template) return addon.Parameters;
   const [service] = await get("here", `/services?${filters({ label: [`com.docker.stack.namespace=${name}`] })}`, signal).catch(() => []);
-  const labels = service?.Spec.TaskTemplate.ContainerSpec.Labels;
+  const labels = service?.Spec.Labels;
   return labels?.["org.gantry.template"] === template ? JSON.parse(labels["org.gantry.template.values"]) : {};
 }
 
