@@ -131,7 +131,7 @@ const DOKPLOY_COMPOSE: &str = r#"
 services:
   web:
     image: sample:1
-    command: [sh, -c, 'printf %s "$$0 $$KEY $$URL $$(cat /site/text)" > /index.html; exec /bin/busybox httpd -f -p 81 -h /', "${KEY}"]
+    command: [sh, -c, 'printf %s "$$0 $$KEY $$URL $$(cat /site/text)" > /index.html; /bin/busybox httpd -f -p 81 -h /; true', "${KEY}"]
     env_file: .env
     stop_signal: SIGKILL
     volumes: ["../files/site:/site"]
@@ -181,6 +181,11 @@ fn dokploy(it: &Fixture) {
         cli.get("gantry/resources/release").expect("releases").to_string(),
     ];
     assert!(visible.iter().all(|text| !text.contains(key)));
+    assert!(cli.ok("compose -p app top").contains("<redacted>"));
+    assert_eq!(
+        cli.ok("compose -p app run --rm -T -e KEY=own -e URL=own --entrypoint sh web -c echo${IFS}$KEY$URL"),
+        "ownown"
+    );
 
     it.git("rm -rq blueprints/old");
     it.commit(&[]);

@@ -168,7 +168,8 @@ fn process(
 }
 
 /// Replaces `$(NAME)` in a command with the secret variable `NAME`, in the syntax of Kubernetes. Any other text
-/// stays, including a shell's command substitution. `variables` are `KEY=VALUE`.
+/// stays, including a shell's command substitution. The program's name stays too, because errors quote it.
+/// `variables` are `KEY=VALUE`.
 pub(crate) fn expand_secret_variables(args: &[String], variables: &[String]) -> Result<Vec<String>> {
     /// The usual limit of `execve`.
     const MAX_ADDED_BYTES: usize = 2 << 20;
@@ -192,7 +193,7 @@ pub(crate) fn expand_secret_variables(args: &[String], variables: &[String]) -> 
         }
         Ok(expanded)
     };
-    args.iter().map(expand).collect()
+    args.iter().take(1).cloned().map(Ok).chain(args.iter().skip(1).map(expand)).collect()
 }
 
 /// Converts an identity to an OCI user. The primary group is also listed as a supplementary group. Without
@@ -408,8 +409,11 @@ mod tests {
     #[test]
     fn only_secret_variables_are_expanded_and_only_once() {
         let variables = ["A=$(B)".to_owned(), "B=b=".to_owned(), format!("LARGE={}", "x".repeat(1 << 20))];
-        let expand = |arg: &str| expand_secret_variables(&[arg.to_owned()], &variables);
-        assert_eq!(expand("$(A) $(echo $(B)) $(PATH) $B $(").unwrap(), ["$(B) $(echo b=) $(PATH) $B $("]);
+        let expand = |arg: &str| expand_secret_variables(&["$(A)".to_owned(), arg.to_owned()], &variables);
+        assert_eq!(
+            expand("$(A) $(echo $(B)) $(PATH) $B $(").unwrap(),
+            ["$(A)", "$(B) $(echo b=) $(PATH) $B $("]
+        );
         assert!(expand(&"$(LARGE)".repeat(3)).is_err());
     }
 

@@ -64,7 +64,8 @@ pub struct Confinement {
 }
 
 /// Returns the name under which an administrator can allow a template this operation, such as
-/// `host-mount=/etc/localtime:ro`. Returns `None` unless the operation is access to the host.
+/// `host-mount=/etc/localtime:ro`. Returns `None` unless the operation is access to the host, and for one
+/// without a name, which stands for all of its kind.
 pub fn host_access(Operation { verb, kind, name, .. }: &Operation<'_>) -> Option<String> {
     use Kind::{Capability, Device, HostMount, HostNetwork, Privileged};
     let mode = match (kind, verb) {
@@ -72,7 +73,7 @@ pub fn host_access(Operation { verb, kind, name, .. }: &Operation<'_>) -> Option
         (HostMount, _) => ":rw",
         _ => "",
     };
-    matches!(kind, HostMount | HostNetwork | Capability | Device | Privileged)
+    (matches!(kind, HostMount | HostNetwork | Capability | Device | Privileged) && !name.is_empty())
         .then(|| format!("{kind}={name}{mode}"))
 }
 
@@ -146,12 +147,15 @@ mod tests {
             level: Level::Template,
             application: "app".into(),
             domain: String::new(),
-            allowed: ["host-mount=/srv:ro", "capability=NET_ADMIN", "secret=key"].map(str::to_owned).into(),
+            allowed: ["host-mount=/srv:ro", "host-mount=:rw", "capability=NET_ADMIN", "secret=key"]
+                .map(str::to_owned)
+                .into(),
             addons: Vec::new(),
         };
         for (verb, kind, name, expected) in [
             (Verb::Read, Kind::HostMount, "/srv", true),
             (Verb::Use, Kind::HostMount, "/srv", false),
+            (Verb::Use, Kind::HostMount, "", false),
             (Verb::Use, Kind::HostMount, "/srv:ro", false),
             (Verb::Read, Kind::HostMount, "/srv/other", false),
             (Verb::Use, Kind::Capability, "NET_ADMIN", true),

@@ -4,9 +4,9 @@ use super::{Entry, Install};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
-use crate::{project, routes};
 use crate::template::object_name;
 use crate::up::{self, Options, Origin};
+use crate::{project, routes};
 use gantry_compose::{Project, Variables};
 use gantry_endpoints::applications::{IngressRoute, ListRoutes};
 use serde_json::Value;
@@ -55,7 +55,9 @@ async fn check_routes_are_free(project: &Project, context: &Context) -> Result<(
             && own.iter().all(|service| service.text("Spec.Name") != route.service)
     };
     all.into_iter().flatten().find(is_taken).map_or(Ok(()), |IngressRoute { route, service, .. }| {
-        Err(Error::invalid(format!("{route} is already the address of the service {service}. Choose another hostname")))
+        Err(Error::invalid(format!(
+            "{route} is already the address of the service {service}. Choose another hostname"
+        )))
     })
 }
 
@@ -68,7 +70,11 @@ fn load(entry: &Entry, file: &str, name: &str, values: &Variables) -> Result<Pro
         (LABEL_HOSTNAMES, Vec::from_iter(entry.template.hostnames()).join(",")),
     ];
     for service in project.services.values_mut() {
-        service.deploy.get_or_insert_default().labels.extend(labels.clone().map(|(key, value)| (key.to_owned(), value)));
+        service
+            .deploy
+            .get_or_insert_default()
+            .labels
+            .extend(labels.clone().map(|(key, value)| (key.to_owned(), value)));
     }
     project.volumes.iter_mut().for_each(|(key, volume)| volume.name = object_name(name, key));
     project.networks.iter_mut().for_each(|(key, network)| network.name = object_name(name, key));
@@ -78,9 +84,8 @@ fn load(entry: &Entry, file: &str, name: &str, values: &Variables) -> Result<Pro
 /// Returns the parameters of the application `name`. Fails if it was not installed from `entry`.
 async fn installed_values(entry: &Entry, name: &str, context: &Context) -> Result<Variables> {
     let template = entry.name.as_str();
-    let label = |service: &Value, key: &str| {
-        service.at("Spec.Labels")[key].as_str().unwrap_or_default().to_owned()
-    };
+    let label =
+        |service: &Value, key: &str| service.at("Spec.Labels")[key].as_str().unwrap_or_default().to_owned();
     match project::chosen(name, &[], context).await?.first() {
         None => Ok(Variables::default()),
         Some(service) if label(service, LABEL_TEMPLATE) == template => {

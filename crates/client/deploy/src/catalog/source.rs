@@ -94,7 +94,10 @@ fn read(name: &str, file: &Path, context: &Context) -> Result<CatalogTemplate> {
     (stored.tags, stored.website) = (template.tags.clone(), template.website.clone());
     stored.check().map_err(|error| Error::invalid(error.to_string()))?;
     // "1" is a valid string, integer, port and hostname.
-    let required = template.parameters.iter().filter(|it| it.default.is_null() || stored.dokploy.is_some() && it.default == "");
+    let required = template
+        .parameters
+        .iter()
+        .filter(|it| it.default.is_null() || stored.dokploy.is_some() && it.default == "");
     let samples = required.map(|it| (it.name.clone(), "1".to_owned())).collect();
     let values = template.values(&Default::default(), &samples);
     match values.map(|values| template.project(&stored.compose, "app", &values)) {

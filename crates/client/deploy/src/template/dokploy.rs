@@ -20,6 +20,8 @@ use variables::{Budget, PARAMETER, Resolver, identifier};
 const FILES_DIR: &str = "/files";
 /// Where it finds `.`.
 const PROJECT_DIR: &str = "/template";
+/// Each file may become a config of each mount.
+const MAX_MOUNTS: usize = 250;
 /// The network that all of Dokploy's applications share.
 const SHARED_NETWORK: &str = "dokploy-network";
 
@@ -197,6 +199,12 @@ fn keep_apart(project: &mut Project) {
 /// Replaces the bind mounts of relative paths. Files become configs, and writable directories become volumes.
 fn replace_mounts(project: &mut Project, files: BTreeMap<PathBuf, String>) -> Result<()> {
     let config_key = |index: usize| format!("file-{index}");
+    let mounts: usize = project.services.values().map(|it| it.volumes.len()).sum();
+    if mounts > MAX_MOUNTS || files.len() > MAX_MOUNTS {
+        return Err(Error::invalid(format!(
+            "a template can have at most {MAX_MOUNTS} mounts and {MAX_MOUNTS} files"
+        )));
+    }
     let mut dirs = BTreeMap::<String, PathBuf>::new();
     for (key, service) in &mut project.services {
         let is_relative = |mount: &mut model::Mount| {

@@ -8,7 +8,10 @@ use crate::error::{Error, Result};
 use gantry_compose::Project;
 use gantry_compose::model::{Config, FileMount, Secret, Test};
 use gantry_model::secret::ENVIRONMENT_DIR;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Without a limit, many services that share a config with many passwords would exhaust the memory.
+const MAX_REFERENCES: usize = 5000;
 
 /// Returns the name and the placeholder of each password. A placeholder needs no quotes anywhere, and none
 /// contains another.
@@ -40,8 +43,16 @@ fn as_variable(source: &str, variable: &str) -> FileMount {
 /// Fails if a placeholder is somewhere that the node does not resolve.
 pub(super) fn move_to_secrets(project: &mut Project, passwords: &[&Parameter]) -> Result<()> {
     let all = placeholders(passwords);
-    let found_in =
-        |text: &str| Vec::from_iter(all.iter().filter(|(_, placeholder)| text.contains(placeholder)));
+    let found_in = |text: &str| {
+        let index = |piece: &str| {
+            let rest = piece.trim_start_matches(|it: char| it.is_ascii_digit());
+            piece[..piece.len() - rest.len()].parse::<usize>().ok().filter(|_| rest.starts_with("password"))
+        };
+        BTreeSet::from_iter(text.split("gantry").skip(1).filter_map(|piece| all.get(index(piece)?)))
+    };
+    let mut in_configs =
+        BTreeMap::from_iter(project.configs.iter().map(|(key, it)| (key.clone(), found_in(&it.content))));
+    let mut references = 0;
     for (key, service) in &mut project.services {
         let has_password =
             |_: &String, value: &mut Option<String>| value.iter().any(|it| !found_in(it).is_empty());
@@ -53,11 +64,12 @@ pub(super) fn move_to_secrets(project: &mut Project, passwords: &[&Parameter]) -
             }
             let source = format!("env.{key}.{name}");
             service.configs.push(as_variable(&source, &name));
+            in_configs.insert(source.clone(), found_in(&content));
             let name = format!("{}_{source}", project.name);
             project.configs.insert(source, Config { name, content, ..Config::default() });
         }
-        let configs = service.configs.iter().filter_map(|it| project.configs.get(&it.source));
-        let mut needed = BTreeSet::from_iter(configs.flat_map(|it| found_in(&it.content)));
+        let configs = service.configs.iter().filter_map(|it| in_configs.get(&it.source));
+        let mut needed = BTreeSet::from_iter(configs.flatten().copied());
         let commands = [&mut service.command.0, &mut service.entrypoint.0].into_iter().flatten();
         let check = service.healthcheck.as_mut().and_then(|it| match &mut it.test {
             Test::Run(words) | Test::Shell(words) => Some(words),
@@ -68,6 +80,12 @@ pub(super) fn move_to_secrets(project: &mut Project, passwords: &[&Parameter]) -
                 *word = word.replace(placeholder, &format!("$({})", variable(password)));
                 needed.insert(found);
             }
+        }
+        references += needed.len();
+        if references > MAX_REFERENCES {
+            return Err(Error::invalid(format!(
+                "the services refer to passwords more than {MAX_REFERENCES} times"
+            )));
         }
         service
             .secrets
@@ -87,8 +105,11 @@ pub(super) fn move_to_secrets(project: &mut Project, passwords: &[&Parameter]) -
     }
 
     let services = project.services.iter().map(|(key, it)| (format!("services.{key}"), format!("{it:?}")));
-    let others =
-        [("volumes", format!("{:?}", project.volumes)), ("networks", format!("{:?}", project.networks))];
+    let others = [
+        ("volumes", format!("{:?}", project.volumes)),
+        ("networks", format!("{:?}", project.networks)),
+        ("x-gantry", project.extensions.strings("x-gantry").to_string()),
+    ];
     for (path, text) in services.chain(others.map(|(path, text)| (path.to_owned(), text))) {
         if let Some((password, _)) = found_in(&text).first() {
             return Err(Error::invalid(format!(
@@ -174,5 +195,7 @@ configs: {settings: {content: '{$key}'}}",
         assert_eq!(Vec::from_iter(formats), ["hex:8", "jwt:app_key:{}"]);
         let error = project("services: {a: {image: i, labels: {l: $key}}}").unwrap_err();
         assert!(error.starts_with("services.a: the password key"), "{error}");
+        let error = project("services: {a: {image: i}}\nx-gantry: {url: 'db://$key@a'}").unwrap_err();
+        assert!(error.starts_with("x-gantry: the password key"), "{error}");
     }
 }

@@ -36,8 +36,16 @@ impl Containers {
         crate::rootfs::check_not_sandboxed(&container, "list the processes of")?;
         let columns = ps::columns(arguments)?;
         let path = self.cgroup_of(&container);
+        let record = container.record().clone();
         let processes = blocking("listing processes", move || {
-            Ok(ps::table(&columns, &devices::cgroup(&path)?.processes()))
+            let mut table = ps::table(&columns, &devices::cgroup(&path)?.processes());
+            let variables = record.secret_variables()?;
+            let secrets = variables.iter().filter_map(|it| Some(it.split_once('=')?.1));
+            // A shorter one could be a part of any number or word.
+            for secret in secrets.filter(|it| it.len() >= 6) {
+                table.rows.iter_mut().flatten().for_each(|cell| *cell = cell.replace(secret, "<redacted>"));
+            }
+            Ok(table)
         })
         .await?;
         self.index.event(&container, "top", &[]);

@@ -232,6 +232,8 @@ fn forbidden(confinement: &Confinement, spec: &ServiceSpec) -> Vec<String> {
     let routes = all_labels(spec).filter(|(key, _)| *key == "gantry.http.host").map(|(_, routes)| routes);
     let mut routes =
         routes.flat_map(|it| it.split(|c: char| c == ',' || c.is_whitespace())).filter(|it| !it.is_empty());
+    let drivers = mounts.iter().flat_map(|it| &it.volume_options).flat_map(|it| &it.driver_config);
+    let mut devices = drivers.filter_map(|it| it.options.get("device"));
     let settings = [
         (
             "a name outside its application",
@@ -246,6 +248,8 @@ fn forbidden(confinement: &Confinement, spec: &ServiceSpec) -> Vec<String> {
         ("external_links", !links.is_empty()),
         ("another container's namespaces or volumes", host.containers().next().is_some()),
         ("cluster volumes", mounts.iter().any(|it| it.is_cluster())),
+        // The volume would keep it after the permission for one installation has ended.
+        ("a volume with a device", !is_preview && devices.any(|it| it != "tmpfs")),
         ("published ports", is_preview && spec.ports().iter().any(|it| it.published_port != 0)),
         ("a hostname outside its domain", is_preview && !routes.all(is_own_host)),
         ("deploy.placement", is_untrusted && !(constraints.is_empty() && preferences.is_empty())),
@@ -255,7 +259,7 @@ fn forbidden(confinement: &Confinement, spec: &ServiceSpec) -> Vec<String> {
             is_untrusted
                 && log_driver
                     .as_ref()
-                    .is_some_and(|it| !matches!(it.name.as_str(), "" | "json-file" | "local")),
+                    .is_some_and(|it| !matches!(it.name.as_str(), "" | "json-file" | "local" | "none")),
         ),
     ];
     let of_volumes = mounts.iter().flat_map(|it| &it.volume_options).flat_map(|it| it.labels.keys());
@@ -336,6 +340,8 @@ mod tests {
     #[test]
     fn no_setting_reaches_outside_the_application() {
         let container = "/TaskTemplate/ContainerSpec";
+        let options = json!({"DriverConfig": {"Options": {"o": "bind", "device": "/srv"}}});
+        let device = json!([{"Type": "volume", "Target": "/d", "VolumeOptions": options}]);
         let cache =
             json!([{"Type": "volume", "Target": "/d", "VolumeOptions": {"Labels": {"gantry.cache": "a"}}}]);
         for (pointer, value, expected) in [
@@ -356,6 +362,7 @@ mod tests {
             (format!("{container}/GantryContainerName"), json!("db"), [false; 3]),
             (format!("{container}/GantryHostConfig"), json!({"Links": ["db"]}), [false; 3]),
             (format!("{container}/GantryHostConfig"), json!({"VolumesFrom": ["container:db"]}), [false; 3]),
+            (format!("{container}/Mounts"), device, [true, true, false]),
             (format!("{container}/Mounts"), cache, [true, false, false]),
         ] {
             assert_eq!(allowed(&pointer, value.clone()), expected, "{pointer}: {value}");

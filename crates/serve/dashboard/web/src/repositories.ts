@@ -7,8 +7,10 @@ import type { GitRepositoryResource } from "./schema";
 export const readRepositories = (signal?: AbortSignal) => read("here", "ListGitRepositoryResources", {}, signal).catch((): GitRepositoryResource[] => []);
 
 /** Returns the repository that deploys an application, which may be one of its previews. */
-export async function repositoryOf(application: string): Promise<GitRepositoryResource | undefined> {
-  return (await readRepositories()).find(({ Metadata: { Name: name }, Status: status }) => (
+export function findRepository(all: GitRepositoryResource[], application: string): GitRepositoryResource | undefined {
+  return all.find(({ Metadata: { Name: name }, Status: status }) => (
     name === application || status?.Environments?.some((one) => one.Application === application && one.State !== "inactive")
   ));
 }
+
+export const repositoryOf = async (application: string) => findRepository(await readRepositories(), application);

@@ -18,7 +18,8 @@ use gantry_deploy::up::Options;
 use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer};
 use gantry_endpoints::images::PullServiceImage;
 use gantry_model::pull_auth::PullAuth;
-use gantry_model::service::{PublishMode, ServiceSpec};
+use gantry_model::secret::ENVIRONMENT_DIR;
+use gantry_model::service::{FileTarget, PublishMode, ServiceSpec};
 use gantry_resources::application::{LABEL_DIR, stored_dependencies};
 use gantry_resources::release::Release;
 use std::collections::BTreeMap;
@@ -144,6 +145,17 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let words = arguments.words(&spec, command, is_interactive);
     let settings: Settings = parse::<run::Arguments>(words)?.into_settings();
     let container = settings.request(!arguments.detach)?;
+    // A secret variable would take precedence over the one that the user has set.
+    if let Some(container) = &mut spec.task_template.container_spec {
+        let names = Vec::from_iter(arguments.env.iter().filter_map(|it| it.split('=').next()));
+        let is_kept = |file: &Option<FileTarget>| {
+            file.as_ref()
+                .and_then(|it| it.name.strip_prefix(ENVIRONMENT_DIR))
+                .is_none_or(|it| !names.contains(&it))
+        };
+        container.secrets.retain(|it| is_kept(&it.file));
+        container.configs.retain(|it| is_kept(&it.file));
+    }
     let mut random = [0; 3];
     getrandom::fill(&mut random)
         .map_err(|error| Error::Stream(format!("failed to generate a container name: {error}")))?;

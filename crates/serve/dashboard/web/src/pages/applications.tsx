@@ -7,7 +7,7 @@ import { applicationOf, ContainerLink, ImageLink, NodeLink, useContainers, type 
 import { lazy } from "../lazy";
 import { count, services, type Service } from "../live";
 import { Logs } from "../logs";
-import { readRepositories, repositoryOf } from "../repositories";
+import { findRepository, readRepositories } from "../repositories";
 import { to } from "../route";
 import { Addresses, useRoutes } from "../routes";
 import { Card, List, Page, State, Tabs, chosenTab, Trouble, usePolled } from "../ui";
@@ -99,7 +99,8 @@ export function ApplicationPage({ name }: { name: string }) {
   const containers = all ?? [];
   const routes = useRoutes(own);
   const isStarted = useStarted()(own);
-  const [repository, , again] = usePolled(() => repositoryOf(name), 3_000, name);
+  // A failed request keeps the last value, and with it the form in the settings.
+  const [repository, , again] = usePolled(async (signal) => findRepository(await read("here", "ListGitRepositoryResources", {}, signal), name), 3_000, name);
   // A preview has no settings of its own.
   const isProduction = repository?.Metadata.Name === name;
   const isEmpty = own.length + containers.length === 0;
