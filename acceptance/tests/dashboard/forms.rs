@@ -20,6 +20,7 @@ pub const CASES: &[Case<Nodes>] = &[
     full("secrets, configs, volumes and certificates are created", objects),
     full("a volume is backed up and restored", backup),
     full("users are managed, and a limited user deploys", users),
+    full("an invited colleague rolls back, and turns on one-time codes", invitation),
     full("a node pool is managed, and a reboot and a rebalance are started", fleet),
     full("an image is run from a form, and a .env file is pasted", run_image),
     full("a limited user deploys and pulls private images", private_images),
@@ -214,6 +215,16 @@ fn users(nodes: &Nodes) {
             "{kind}"
         );
     }
+}
+
+fn invitation(nodes: &Nodes) {
+    for color in ["red", "blue"] {
+        deploy(nodes, &format!("services: {{web: {{image: sample:1, environment: [COLOR={color}]}}}}"));
+    }
+    nodes.cli(1).ok("user create ada --grant administrator --no-password");
+    browse(nodes, "invitation", &[]);
+    assert_eq!(exec(nodes, "shop_web", "echo $COLOR"), "red");
+    assert_eq!(nodes.cli(1).ok("user ls -q"), "ada\ncarol");
 }
 
 fn fleet(nodes: &Nodes) {

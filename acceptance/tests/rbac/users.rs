@@ -16,6 +16,8 @@ use std::process::{Child, Stdio};
 pub const CASES: &[Case<Fixture>] = &[
     full("without users all is as before, and with them certificates and accounts are users", first_user),
     case("a user logs in at any manager, has its groups' rights, and can ask for them", sessions),
+    case("an invitation creates one user, while it and its inviter are valid", invitations),
+    case("a password login needs a one-time code, which works once and cannot be guessed", one_time_codes),
     full("an ended session, an expired token and a lost right end their streams", ends),
     full("guessed passwords are slowed down, also when many come at once", guesses),
     full("two administrators who remove each other leave one", last_administrator),
@@ -327,4 +329,87 @@ fn audit(site: &Fixture) {
     let shown = site.cli(1).ok("user inspect alice")
         + &site.docker(1).get("gantry/tokens").expect("tokens").to_string();
     assert!(!shown.contains("Hash") && !shown.contains("argon2"), "{shown}");
+}
+
+/// Returns a client that has no session yet.
+fn newcomer(site: &Fixture, name: &str) -> Docker {
+    Docker::new(site.docker(1).socket(), &site.path(name)).by(acceptance::nodes::gantry())
+}
+
+fn invitations(site: &Fixture) {
+    has(&site.cli(1).fails("user invitation create --grant viewer").err, &["needs an administrator first"]);
+    let (boss, viewer) = (site.user("boss", "administrator"), site.user("vic", "viewer"));
+    let invite = |flags: &str| boss.ok(&format!("user invitation create --grant viewer {flags}"));
+    let accept = |link: &str, name: &str| {
+        let line = format!("user invitation accept --password-stdin {link} {name}");
+        newcomer(site, name).with_input(&line, PASSWORD.as_bytes())
+    };
+    has(&viewer.fails("user invitation create --grant viewer").err, &["permission denied"]);
+    let (link, short, revoked, orphaned) =
+        (invite("--url https://a.test/"), invite("--expires 1s"), invite(""), invite(""));
+    boss.ok(&format!("user invitation rm {}", &revoked[..12]));
+
+    has(&accept(&link, "vic").err, &["user vic already exists"]);
+    has(&accept(&link, "root").err, &["reserved"]);
+    let accepted = std::thread::scope(|scope| {
+        let tries = ["one", "two"].map(|name| (name, newcomer(site, name))).map(|(name, client)| {
+            let line = format!("user invitation accept --password-stdin {link} {name}");
+            scope.spawn(move || (client.with_input(&line, PASSWORD.as_bytes()).code == 0).then_some(client))
+        });
+        Vec::from_iter(tries.into_iter().filter_map(|it| it.join().expect("a client")))
+    });
+    assert_eq!(accepted.len(), 1);
+    has(&accepted[0].ok("whoami"), &["viewer"]);
+
+    wait::until("an invitation expires", WAIT_TIMEOUT, || {
+        let open = boss.ok("user invitation ls -q");
+        wait::that(open == orphaned[..12], open)
+    });
+    let forged = format!("{}_other", &orphaned[..12]);
+    [&link, &short, &revoked, &forged]
+        .iter()
+        .for_each(|it| has(&accept(it, "late").err, &["Ask for a new one"]));
+    site.cli(1).ok("user update boss --grant-rm administrator");
+    has(&accept(&orphaned, "late").err, &["Ask for a new one"]);
+    assert!(!site.cli(1).ok("audit --format json").contains(&orphaned[13..]));
+}
+
+fn one_time_codes(site: &Fixture) {
+    let (bob, secret) = (site.user("bob", "viewer"), [7; 20]);
+    let step = jiff::Timestamp::now().as_second() / 30;
+    let code = |step: i64| {
+        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &secret);
+        let tag = ring::hmac::sign(&key, &step.to_be_bytes());
+        let bytes = tag.as_ref()[usize::from(tag.as_ref()[19] & 15)..].first_chunk().expect("four bytes");
+        format!("{:06}", (u32::from_be_bytes(*bytes) & 0x7fff_ffff) % 1_000_000)
+    };
+    let with_code = |client: &Docker, line: &str, code: &str| {
+        client.with_input(&format!("{line} --password-stdin"), format!("{PASSWORD}\n{code}\n").as_bytes())
+    };
+    let log_in = |code: &str| with_code(&newcomer(site, "bob"), "login --cluster -u bob", code);
+    let body = json!({"Password": PASSWORD, "Secret": data_encoding::BASE32_NOPAD.encode(&secret), "Code": code(step)});
+    let enable = |user: &str| {
+        let header =
+            format!("Authorization: Bearer {}\r\n", site.cli(1).ok(&format!("token create --user {user}")));
+        http::request_with(
+            site.docker(1).socket(),
+            &header,
+            "POST",
+            "/gantry/users/bob/totp",
+            &body.to_string(),
+        )
+    };
+    assert_eq!(enable("admin").status, 403);
+    let recovery: Vec<String> = serde_json::from_value(enable("bob").json()).expect("recovery codes");
+    has(&log_in("").err, &["a one-time code is required"]);
+    has(&log_in(&code(step)).err, &["already used"]);
+    succeeds(&log_in(&code(step + 1)));
+    succeeds(&log_in(&recovery[0]));
+    has(&log_in(&recovery[0]).err, &["already used"]);
+    has(&with_code(&bob, "user passwd --remove", "").err, &["turn off one-time codes first"]);
+    has(&with_code(&bob, "user totp disable", "123").err, &["incorrect"]);
+    assert!((0..10).any(|_| log_in("123").err.contains("too many failed")));
+
+    site.cli(1).ok("user totp disable bob");
+    succeeds(&log_in(""));
 }

@@ -265,6 +265,7 @@ fn hint(kind: ErrorKind) -> Option<&'static str> {
         ErrorKind::ConfirmationRequired => "to continue without that data, use --yes",
         ErrorKind::NoSuchImage
         | ErrorKind::NotFound
+        | ErrorKind::CodeRequired
         | ErrorKind::DeploymentConflict
         | ErrorKind::ProgramNotFound
         | ErrorKind::ProgramNotExecutable

@@ -46,6 +46,8 @@ struct Counts {
     users: Throttle<String>,
     tokens: Throttle<Source>,
     codes: Throttle<Source>,
+    /// By user. Whoever gets this far knows the password, so no source is exempt.
+    one_time_codes: Throttle<String>,
     /// The source of each user's last successful login. That source is exempt from the per-user limit, so
     /// attackers cannot lock the user out.
     familiar: HashMap<String, Source>,
@@ -62,6 +64,7 @@ impl Default for LoginThrottle {
                 users,
                 tokens,
                 codes: Throttle::new(FREE_ATTEMPTS.1),
+                one_time_codes: Throttle::new(FREE_ATTEMPTS.0),
                 familiar: HashMap::new(),
             }),
         }
@@ -79,12 +82,18 @@ impl LoginThrottle {
         let taken = counts.passwords.guess(place, now);
         let taken =
             taken.and_then(|()| if is_familiar { Ok(()) } else { counts.users.guess(user.to_owned(), now) });
-        taken.map_err(|wait| {
-            ApiError::new(
-                StatusCode::TOO_MANY_REQUESTS,
-                format!("too many failed login attempts: try again in {wait}s"),
-            )
-        })
+        taken.map_err(throttled)
+    }
+
+    /// Runs `check`, which verifies a one-time code, unless the user has had too many wrong ones.
+    pub(crate) fn guess_one_time_code<T>(
+        &self,
+        user: &str,
+        check: impl FnOnce() -> Option<T>,
+    ) -> Result<Option<T>, ApiError> {
+        let (mut counts, now) = self.counts();
+        counts.one_time_codes.guess(user.to_owned(), now).map_err(throttled)?;
+        Ok(check().inspect(|_| counts.one_time_codes.refund(&user.to_owned())))
     }
 
     fn was_right(&self, place: Source, user: &str) {
@@ -94,6 +103,13 @@ impl LoginThrottle {
             counts.users.refund(&user.to_owned());
         }
     }
+}
+
+fn throttled(seconds: i64) -> ApiError {
+    ApiError::new(
+        StatusCode::TOO_MANY_REQUESTS,
+        format!("too many failed login attempts: try again in {seconds}s"),
+    )
 }
 
 /// Maps a source to its rate limit bucket: one per local UID, IPv4 address or IPv6 /64.
@@ -154,12 +170,7 @@ pub async fn guess_code<T>(
         let (mut counts, now) = guesses.counts();
         counts.codes.guess(place, now)
     };
-    taken.map_err(|wait| {
-        ApiError::new(
-            StatusCode::TOO_MANY_REQUESTS,
-            format!("too many failed login attempts: try again in {wait}s"),
-        )
-    })?;
+    taken.map_err(throttled)?;
     look.await.inspect(|_| guesses.counts().0.codes.refund(&place))
 }
 
@@ -214,7 +225,7 @@ pub async fn password(user: &str, password: String) -> Result<Password, ApiError
     Ok(Password { name: user.to_owned(), hash })
 }
 
-/// Verifies a user's password. Returns a precondition to include in a later RBAC edit, so that the edit fails
+/// Verifies a user's password, but not their second factor. Returns a precondition to include in a later RBAC edit, so that the edit fails
 /// if the password has changed in the meantime.
 ///
 /// # Errors
@@ -259,6 +270,13 @@ pub fn digest(text: &str) -> String {
     BASE64.encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()))
 }
 
+/// Returns a new ID, and a secret of the form `ID_SECRET`.
+pub(crate) fn id_and_secret() -> Result<(String, String), ApiError> {
+    let id = data_encoding::HEXLOWER.encode(&random::<6>()?);
+    let secret = format!("{id}_{}", BASE64.encode(random::<32>()?));
+    Ok((id, secret))
+}
+
 /// Generates a token and stores it in the same RBAC edit as `steps`. The ID, hash and expiry in `token` are
 /// overwritten.
 ///
@@ -271,8 +289,8 @@ pub async fn issue(
     lifetime: Duration,
     mut steps: Vec<Step>,
 ) -> Result<IssuedToken, ApiError> {
-    let id: String = random::<6>()?.iter().map(|byte| format!("{byte:02x}")).collect();
-    let text = format!("{TOKEN_PREFIX}{id}_{}", BASE64.encode(random::<32>()?));
+    let (id, secret) = id_and_secret()?;
+    let text = format!("{TOKEN_PREFIX}{secret}");
     let expires_at = authorizer.node.cluster.now().saturating_add(lifetime).unwrap_or_default();
     let record = Token { name: id, expires_at, hash: String::new(), ..token };
     steps.push(Step::Create(Token { hash: digest(&text), ..record.clone() }.into()));

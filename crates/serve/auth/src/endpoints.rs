@@ -34,6 +34,7 @@ const TABLE: &[(&str, Requirement)] = &[
     // Events are filtered individually, and a tunnel's target node does its own authorization.
     ("GET /events", Nothing),
     ("POST /gantry/nodes/{id}/connect /gantry/login /gantry/login/begin /gantry/login/finish", Nothing),
+    ("POST /gantry/login/invitation", Nothing),
     ("GET /containers/json /gantry/pods/containers", Any(Read, Kind::Container)),
     ("POST /containers/create /gantry/services/containers", Any(Create, Kind::Container)),
     // The body carries its own secrets, and the container goes through normal admission.
@@ -254,6 +255,10 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/dashboard/end", Everything),
     ("* /containers/{id}/checkpoints /containers/{id}/checkpoints/{name}", Nothing),
     ("GET /gantry/audit", All(Read, Kind::Audit)),
+    ("GET /gantry/invitations", All(Read, Kind::Rights)),
+    ("POST /gantry/invitations", All(Create, Kind::Rights)),
+    ("DELETE /gantry/invitations/{name}", All(Delete, Kind::Rights)),
+    ("POST /gantry/users/{name}/totp /gantry/users/{name}/totp/disable", Handler),
     ("GET /gantry/teams", All(Read, Kind::Rights)),
     ("GET /gantry/teams/{name}", Nothing),
     ("POST /gantry/teams", All(Create, Kind::Rights)),

@@ -40,6 +40,7 @@ pub mod credentials;
 pub mod endpoints;
 pub mod forwarded_identity;
 pub mod guard;
+pub mod invitations;
 pub mod lookup;
 pub mod principal;
 pub mod providers;
@@ -47,6 +48,7 @@ pub mod registry;
 pub mod resource;
 pub mod sockets;
 pub mod streams;
+pub mod totp;
 
 pub use audit_event::AuditEvent;
 pub use gantry_http_server::peer::Source;

@@ -167,6 +167,11 @@ impl RegistryAuthorizer {
                 proven.extend(mark.map(|mark| (key.clone(), mark)));
             }
         }
+        if crate::policy(authorizer)?.get::<gantry_rbac::record::Totp>(&key.0).is_some() {
+            return Err(ApiError::unauthorized(
+                "this user needs a one-time code, which a registry login cannot send. Use a token as the password",
+            ));
+        }
         Principal::new(authorizer, Identity::User(key.0), "password", audit_event.clone())
     }
 

@@ -15,11 +15,11 @@
 use crate::Dashboard;
 use crate::signed_token::{Holder, Purpose, SignedToken, sign, verify};
 use crate::{AccessMode, DashboardError, DashboardSettings};
-use gantry_auth::{AuditEvent, Principal, credentials};
+use gantry_auth::{AuditEvent, Principal, credentials, totp};
 use gantry_http_server::ApiError;
 use gantry_http_server::peer::Client;
 use gantry_rbac::Identity;
-use gantry_rbac::api::TOKEN_PREFIX;
+use gantry_rbac::api::{Login, TOKEN_PREFIX};
 use gantry_rbac::edit::Step;
 use gantry_rbac::record::{Password, RecordType, Token, User};
 use gantry_registry::Users;
@@ -169,9 +169,9 @@ impl Access {
         &self,
         dashboard: &Dashboard,
         audit_event: &AuditEvent,
-        user: &str,
-        password: &str,
+        login: &Login,
     ) -> Result<String, ApiError> {
+        let (user, password) = (login.user.as_str(), login.password.as_str());
         let policy = gantry_auth::policy(&dashboard.authorizer)?;
         if !policy.has_users() {
             self.check_file(dashboard, audit_event, user, password).await?;
@@ -183,7 +183,7 @@ impl Access {
                 && policy.get::<Password>(user).is_none()
                 && self.users.as_ref().is_some_and(|users| users.knows(user))
         });
-        let unchanged = match of_file {
+        let steps = match of_file {
             Some((entry, _)) => {
                 audit_event.is_of(user, "htpasswd");
                 let checked = self.check_file(dashboard, audit_event, user, password).await;
@@ -195,11 +195,11 @@ impl Access {
                 policy
                     .permissions(&Identity::User(user.to_owned()), dashboard.cluster.now())
                     .map_err(ApiError::unauthorized)?;
-                Step::Rely(User::key(user), entry.version)
+                vec![Step::Rely(User::key(user), entry.version)]
             }
-            None => credentials::check_password(&dashboard.authorizer, audit_event, user, password).await?,
+            None => totp::check_login(&dashboard.authorizer, audit_event, login).await?,
         };
-        Ok(credentials::open_session(&dashboard.authorizer, audit_event, user, vec![unchanged]).await?.token)
+        Ok(credentials::open_session(&dashboard.authorizer, audit_event, user, steps).await?.token)
     }
 
     async fn check_file(

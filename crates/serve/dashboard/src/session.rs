@@ -4,11 +4,12 @@ use crate::access::Session;
 use crate::{AccessMode, Site, api};
 use axum::Extension;
 use axum::extract::{Path, State};
-use gantry_auth::AuditEvent;
 use gantry_auth::providers::{self, LoginCallback};
+use gantry_auth::{AuditEvent, invitations};
 use gantry_http_server::body::SmallJson;
 use gantry_http_server::{Reply, stream};
 use gantry_rbac::Identity;
+use gantry_rbac::api::{AcceptedInvitation, Login};
 use gantry_rbac::edit::Step;
 use gantry_rbac::record::{RecordType, Token};
 use http::StatusCode;
@@ -19,13 +20,15 @@ use std::sync::Arc;
 /// The path of the OIDC redirect URI.
 pub const CALLBACK: &str = "callback";
 
-/// The body of `POST /session`: a link token, a user and password, or an OIDC callback.
+/// The body of `POST /session`: a link token, a user and password, an invitation with those of a new user, or
+/// an OIDC callback.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LoginRequest {
     token: String,
-    user: String,
-    password: String,
+    invitation: Option<String>,
+    #[serde(flatten)]
+    login: Login,
     r#return: Option<LoginCallback>,
 }
 
@@ -37,10 +40,18 @@ pub async fn enter(
 ) -> Reply {
     let (dashboard, access) = (&site.dashboard, &site.dashboard.access);
     audit_event.is_about("login", "dashboard", "");
-    let session = match (&key.r#return, key.token.as_str()) {
-        (Some(back), _) => providers::finish(&dashboard.authorizer, &audit_event, back).await?.token,
-        (None, "") => access.enter_with_password(dashboard, &audit_event, &key.user, &key.password).await?,
-        (None, token) => access.enter_with_link(dashboard, &audit_event, token).await?,
+    let session = match key {
+        LoginRequest { r#return: Some(back), .. } => {
+            providers::finish(&dashboard.authorizer, &audit_event, &back).await?.token
+        }
+        LoginRequest { invitation: Some(token), login: Login { user, password, .. }, .. } => {
+            let accepted = AcceptedInvitation { token, user, password };
+            invitations::accept(&dashboard.authorizer, &audit_event, accepted).await?.token
+        }
+        LoginRequest { token, login, .. } if token.is_empty() => {
+            access.enter_with_password(dashboard, &audit_event, &login).await?
+        }
+        LoginRequest { token, .. } => access.enter_with_link(dashboard, &audit_event, &token).await?,
     };
     stream::json(&serde_json::json!({ "Session": session }))
 }

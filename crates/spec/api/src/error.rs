@@ -26,6 +26,8 @@ pub enum ErrorKind {
     NoLeader,
     /// The token or session is invalid, expired or revoked.
     InvalidToken,
+    /// The password is right, but the login also needs a one-time code.
+    CodeRequired,
     /// The deployment conflicts with another deployment of the same application. Either the other deployment
     /// is still running, or it was submitted after this client read the application's state. A removal of
     /// data that the deployment needs is such a conflict too, unless it waits for a node that is down.

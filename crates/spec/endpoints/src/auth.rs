@@ -4,10 +4,11 @@
 use crate::content::{Empty, Json};
 use gantry_api::filters::Filters;
 use gantry_rbac::api::{
-    AccessReview, IssuedToken, Login, NewPassword, NewToken, NewUser, RecordView, Whoami,
+    AcceptedInvitation, AccessReview, BothFactors, IssuedInvitation, IssuedToken, Login, NewInvitation,
+    NewPassword, NewToken, NewTotp, NewUser, RecordView, Whoami,
 };
 use gantry_rbac::audit::AuditPage;
-use gantry_rbac::record::{Group, Provider, Role, Socket, Team, Token, User};
+use gantry_rbac::record::{Group, Invitation, Provider, Role, Socket, Team, Token, User};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,33 @@ endpoints! {
         /// The name of the user.
         name: String,
     } body(NewPassword) -> 204 Empty;
+
+    /// Makes the caller's password login need a one-time code. Returns the recovery codes, only this once.
+    EnableTotp: POST "/gantry/users/{name}/totp" {
+        /// The name of the user.
+        name: String,
+    } body(NewTotp) -> 201 Json<Vec<String>>;
+
+    /// Removes a user's second factor and recovery codes.
+    DisableTotp: POST "/gantry/users/{name}/totp/disable" {
+        /// The name of the user.
+        name: String,
+    } body(BothFactors) -> 204 Empty;
+
+    /// Lists the invitations that are neither accepted nor expired.
+    ListInvitations: GET "/gantry/invitations" {} -> 200 Json<Vec<RecordView<Invitation>>>;
+
+    /// Creates an invitation. Its token is returned only once, in this response.
+    CreateInvitation: POST "/gantry/invitations" {} body(NewInvitation) -> 201 Json<IssuedInvitation>;
+
+    /// Revokes an invitation.
+    RemoveInvitation: DELETE "/gantry/invitations/{name}" {
+        /// The ID of the invitation.
+        name: String,
+    } -> 204 Empty;
+
+    /// Uses up an invitation to create a user, and returns a session.
+    AcceptInvitation: POST "/gantry/login/invitation" {} body(AcceptedInvitation) -> 200 Json<IssuedToken>;
 
     /// Lists the teams, including `default`.
     ListTeams: GET "/gantry/teams" {} -> 200 Json<Vec<RecordView<Team>>>;

@@ -1,7 +1,7 @@
 //! Request and response bodies of the access control API (docs/guides/access-control.md).
 
 use crate::Grant;
-use crate::record::{Token, User};
+use crate::record::{Invitation, Token, User};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,9 @@ pub struct RecordView<S> {
     /// Whether a password is set (users only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_password: Option<bool>,
+    /// Whether a password login needs a one-time code (users only).
+    #[serde(default, rename = "HasTOTP", skip_serializing_if = "Option::is_none")]
+    pub has_totp: Option<bool>,
     /// Member usernames (groups only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<String>>,
@@ -63,6 +66,67 @@ pub struct Login {
     /// The user's name.
     pub user: String,
     /// The user's password.
+    pub password: String,
+    /// A one-time code or a recovery code. A user who needs one gets an error of the kind `code-required`
+    /// without it.
+    pub code: String,
+}
+
+/// Body of `POST /gantry/users/NAME/totp`.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NewTotp {
+    /// The user's password.
+    pub password: String,
+    /// 16 to 64 random bytes in Base32, without padding. Codes have six digits, use SHA-1, and change every 30
+    /// seconds.
+    pub secret: String,
+    /// The current code, which proves that the authenticator has the secret.
+    pub code: String,
+}
+
+/// Body of `POST /gantry/users/NAME/totp/disable`. Not needed if the caller may update all users.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BothFactors {
+    /// The user's password.
+    pub password: String,
+    /// A one-time code or a recovery code.
+    pub code: String,
+}
+
+/// Body of `POST /gantry/invitations`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NewInvitation {
+    /// The grants of the new user.
+    pub grants: Vec<Grant>,
+    /// Lifetime in seconds, up to 30 days; 0 means 7 days.
+    pub lifetime: u64,
+    /// Who it is for.
+    pub description: String,
+}
+
+/// A new invitation. Its token cannot be retrieved later.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct IssuedInvitation {
+    /// The stored record, without its hash.
+    #[serde(flatten)]
+    pub record: Invitation,
+    /// The secret. The link is the dashboard's URL followed by `/#invitation=TOKEN`.
+    pub token: String,
+}
+
+/// Body of `POST /gantry/login/invitation`.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AcceptedInvitation {
+    /// The invitation's token.
+    pub token: String,
+    /// The name of the new user.
+    pub user: String,
+    /// The password of the new user.
     pub password: String,
 }
 
@@ -115,6 +179,10 @@ pub struct Whoami {
     pub only: Vec<Grant>,
     /// Whether the cluster has users.
     pub has_users: bool,
+    /// Whether the user's password login needs a one-time code. Absent unless the user has a password and
+    /// this node is a manager.
+    #[serde(rename = "HasTOTP", skip_serializing_if = "Option::is_none")]
+    pub has_totp: Option<bool>,
 }
 
 /// Response of `GET /gantry/can-i`.

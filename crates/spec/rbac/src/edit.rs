@@ -1,7 +1,8 @@
 //! Atomic edits to RBAC records. The leader validates each edit against all other records.
 
 use crate::record::{
-    self, Entry, Group, Password, Provider, ROOT, Record, RecordType, Role, Socket, Token, User,
+    self, Entry, Group, Invitation, Password, Provider, ROOT, Record, RecordType, Role, Socket, Token, Totp,
+    User,
 };
 use crate::{Grant, InvalidName, Policy, Verb, grant, role};
 use jiff::Timestamp;
@@ -27,7 +28,8 @@ pub enum Step {
     Replace(Record, u64),
     /// Adds or replaces a record. Setting a password revokes the user's sessions.
     Set(Record),
-    /// Removes the record with this key. Removing a user also removes their password, tokens and sockets.
+    /// Removes the record with this key. Removing a user also removes their password, tokens, sockets and
+    /// invitations, and removing a password also removes the second factor.
     /// Removing a provider also removes its users.
     Remove(String),
     /// Asserts that the record with this key still has this version, without modifying the record. The whole
@@ -282,7 +284,16 @@ fn drop_orphans(entries: &mut Entries, now: Timestamp) {
     };
     drop_where(&|record| Some(Provider::key(&User::from_record(record)?.origin.as_ref()?.provider)));
     drop_where(&|record| owner(record).map(User::key));
-    entries.retain(|_, entry| Token::from_record(&entry.record).is_none_or(|token| token.expires_at > now));
+    drop_where(&|record| Some(Password::key(&Totp::from_record(record)?.name)));
+    drop_where(&|record| {
+        Some(&Invitation::from_record(record)?.inviter).filter(|it| !it.is_empty()).map(|it| User::key(it))
+    });
+    entries.retain(|_, entry| match &entry.record {
+        Record::Token(Token { expires_at, .. }) | Record::Invitation(Invitation { expires_at, .. }) => {
+            *expires_at > now
+        }
+        _ => true,
+    });
 }
 
 /// Validates a record independently of all others.
@@ -294,9 +305,7 @@ fn drop_orphans(entries: &mut Entries, now: Timestamp) {
 pub fn check(record: &Record) -> Result<(), InvalidEdit> {
     let key = record.key();
     let (noun, name) = key.split_once('/').unwrap_or_default();
-    if noun != Password::NOUN {
-        record::check_name(noun, name)?;
-    }
+    record::check_name(noun, name)?;
     let refused = |reason: InvalidRecord| Err(InvalidEdit::Record { key: key.clone(), reason });
     let is_word = || name == grant::ALL || Verb::ALL.iter().any(|verb| verb.as_str() == name);
     match record {
@@ -308,7 +317,9 @@ pub fn check(record: &Record) -> Result<(), InvalidEdit> {
         Record::Role(role) if role.grants.iter().any(|grant| !grant.roles.is_empty()) => {
             refused(InvalidRecord::NestedRole)
         }
-        Record::Role(Role { description, .. }) | Record::Token(Token { description, .. })
+        Record::Role(Role { description, .. })
+        | Record::Token(Token { description, .. })
+        | Record::Invitation(Invitation { description, .. })
             if description.len() > MAX_DESCRIPTION_LEN || description.contains(char::is_control) =>
         {
             refused(InvalidRecord::Description)

@@ -59,6 +59,48 @@ impl fmt::Debug for Password {
     }
 }
 
+/// A user's second factor for password logins (RFC 6238). It is stored only on managers.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Totp {
+    /// The user's name.
+    pub name: String,
+    /// The shared secret, in Base32.
+    pub secret: String,
+    /// The time step of the last accepted code. No code works twice.
+    pub last_step: i64,
+    /// The SHA-256 hashes of the unused recovery codes.
+    pub recovery_codes: BTreeSet<String>,
+}
+
+impl fmt::Debug for Totp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Totp({})", self.name)
+    }
+}
+
+/// Lets one person create a user for themselves. It is stored only on managers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Invitation {
+    /// Invitation ID, which is the public part of its token.
+    #[serde(rename = "ID")]
+    pub name: String,
+    /// The user who has created it, and must still be allowed to create users when it is accepted. Empty for
+    /// root.
+    pub inviter: String,
+    /// SHA-256 hash of the token. Never returned by the API.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub hash: String,
+    /// Expiration time.
+    #[schemars(with = "gantry_model::time::Time")]
+    pub expires_at: Timestamp,
+    /// Who it is for.
+    pub description: String,
+    /// The grants of the new user.
+    pub grants: Vec<Grant>,
+}
+
 /// A group of users who share grants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
@@ -231,6 +273,8 @@ macro_rules! record_types {
 record_types! {
     User = "user",
     Password = "password",
+    Totp = "totp",
+    Invitation = "invitation",
     Team = "team",
     Transfer = "transfer",
     Group = "group",
@@ -242,9 +286,9 @@ record_types! {
 
 impl Record {
     /// Returns whether the record is replicated to workers. Workers authorize requests but do not handle
-    /// logins, so they receive every record except passwords and providers.
+    /// logins, so they receive none of the records that only logins need.
     pub fn is_for_workers(&self) -> bool {
-        !matches!(self, Self::Password(_) | Self::Provider(_))
+        !matches!(self, Self::Password(_) | Self::Totp(_) | Self::Invitation(_) | Self::Provider(_))
     }
 
     /// Returns a one-line summary of the access that the record confers, without secrets.
@@ -271,9 +315,10 @@ impl Record {
             Self::User(User { grants, .. })
             | Self::Team(Team { allow: grants, .. })
             | Self::Group(Group { grants, .. })
+            | Self::Invitation(Invitation { grants, .. })
             | Self::Role(Role { grants, .. }) => grants,
             Self::Token(Token { only, .. }) | Self::Socket(Socket { only, .. }) => only,
-            Self::Password(_) | Self::Provider(_) | Self::Transfer(_) => &[],
+            Self::Password(_) | Self::Totp(_) | Self::Provider(_) | Self::Transfer(_) => &[],
         }
     }
 }
@@ -309,7 +354,7 @@ impl Keyed for Entry {
 /// type does not allow.
 pub fn check_name(noun: &str, name: &str) -> Result<(), InvalidName> {
     let syntax = match noun {
-        User::NOUN => NameSyntax { longest: 128, more: "._-@+" },
+        User::NOUN | Password::NOUN | Totp::NOUN => NameSyntax { longest: 128, more: "._-@+" },
         // Unix socket paths are limited to 107 bytes.
         Socket::NOUN => NameSyntax { longest: 32, ..NameSyntax::DEFAULT },
         // The name is also that of a quota.

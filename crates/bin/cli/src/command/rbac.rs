@@ -4,12 +4,14 @@ pub mod audit;
 pub mod browser;
 pub mod can_i;
 pub mod group;
+pub mod invitation;
 pub mod login;
 pub mod provider;
 pub mod role;
 pub mod socket;
 pub mod team;
 pub mod token;
+pub mod totp;
 pub mod user;
 pub mod whoami;
 

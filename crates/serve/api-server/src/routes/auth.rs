@@ -3,6 +3,7 @@
 
 mod access_review;
 mod audit;
+mod invitations;
 mod providers;
 mod records;
 mod sockets;
@@ -13,9 +14,10 @@ mod users;
 use crate::routing::Routes;
 use gantry_endpoints::auth::{
     CreateGroup, CreateRole, InspectGroup, InspectProvider, InspectRole, InspectUser, ListGroups,
-    ListProviders, ListRoles, ListUsers, RemoveProvider, RemoveRole, UpdateGroup, UpdateRole, UpdateUser,
+    ListProviders, ListRoles, ListUsers, RemoveInvitation, RemoveProvider, RemoveRole, UpdateGroup,
+    UpdateRole, UpdateUser,
 };
-use gantry_rbac::record::{Group, Provider, Role, User};
+use gantry_rbac::record::{Group, Invitation, Provider, Role, User};
 use records::{create, inspect, list, remove, update};
 
 pub(super) fn routes() -> Routes {
@@ -26,6 +28,12 @@ pub(super) fn routes() -> Routes {
         .endpoint(|daemon, audit, it: UpdateUser| update(daemon, audit, it.name, it.version, it.body))
         .endpoint(users::remove)
         .endpoint(users::set_password)
+        .endpoint(users::enable_totp)
+        .endpoint(users::disable_totp)
+        .endpoint(invitations::list)
+        .endpoint(invitations::create)
+        .endpoint(|daemon, audit, it: RemoveInvitation| remove::<Invitation>(daemon, audit, it.name))
+        .endpoint(invitations::accept)
         .endpoint(teams::list)
         .endpoint(teams::create)
         .endpoint(teams::inspect)

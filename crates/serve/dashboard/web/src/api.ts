@@ -32,7 +32,7 @@ export const noSystem = signal("");
 export const noMonitoring = signal("");
 
 export class Refusal extends Error {
-  constructor(readonly status: number, message: string) {
+  constructor(readonly status: number, message: string, readonly kind = "") {
     super(message);
   }
 }
@@ -55,12 +55,13 @@ export async function ask(path: string, options: Options = {}): Promise<Response
   if (answer.status === 401) isIn.value = false;
   const text = await answer.text();
   let message = text.trim() || `${method} ${path}: status ${answer.status}`;
+  let kind = "";
   try {
-    message = JSON.parse(text).message ?? message;
+    ({ message = message, kind = "" } = JSON.parse(text));
   } catch {
     // Not JSON: use the body as the message.
   }
-  throw new Refusal(answer.status, message.replace(/^rpc error: code = \w+ desc = /, ""));
+  throw new Refusal(answer.status, message.replace(/^rpc error: code = \w+ desc = /, ""), kind);
 }
 
 /** Returns the URL of an API path on a node. */

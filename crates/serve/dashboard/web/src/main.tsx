@@ -177,36 +177,61 @@ function Frame() {
 const refusal = signal("");
 const refuse = (reason: Error) => void (refusal.value = reason.message);
 
+/** The token of the invitation that the address has. */
+const invitation = signal("");
+
 function LogIn() {
   const [providers, setProviders] = useState<string[]>([]);
+  const [needsCode, setNeedsCode] = useState(false);
   useEffect(() => void ask("/session/providers").then((answer) => answer.json()).then(setProviders, () => {}), []);
+  const isInvited = invitation.value !== "";
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
-    const form = new FormData(event.currentTarget as HTMLFormElement);
-    refusal.value = "";
-    await enter({ User: String(form.get("user")), Password: String(form.get("password")) }).catch(refuse);
+    const { user, password, repeated = password, code } = Object.fromEntries(new FormData(event.currentTarget as HTMLFormElement));
+    refusal.value = password === repeated ? "" : "The passwords do not match.";
+    if (refusal.value) return;
+    await enter({ User: user, Password: password, Code: code, Invitation: invitation.value || undefined }).then(
+      () => (invitation.value = ""),
+      (reason) => (reason.kind === "code-required" ? setNeedsCode(true) : refuse(reason)),
+    );
   };
   return (
     <main class="login">
       <form onSubmit={submit}>
         <h1><img src="/icon.svg" alt="" width="40" height="40" /> Gantry</h1>
-        <p>Run <code>gantry dashboard</code> to log in without a password.</p>
+        {isInvited ? <p>You are invited. Choose a username and a password.</p> : <p>Run <code>gantry dashboard</code> to log in without a password.</p>}
         <label>Username<input name="user" autocomplete="username" required /></label>
-        <label>Password<input name="password" type="password" autocomplete="current-password" required /></label>
+        <label>Password<input name="password" type="password" autocomplete={isInvited ? "new-password" : "current-password"} required /></label>
+        {isInvited && <label>Repeat it<input name="repeated" type="password" autocomplete="new-password" required /></label>}
+        {needsCode && <label>One-time code or recovery code<input name="code" autocomplete="one-time-code" required ref={focus} /></label>}
         {refusal.value && <p class="error" role="alert">{refusal.value}</p>}
-        <button type="submit" class="main">Log in</button>
-        {providers.map((name) => <button key={name} type="button" onClick={() => void visit(name).catch(refuse)}>Log in with {name}</button>)}
+        <button type="submit" class="main">{isInvited ? "Create user" : "Log in"}</button>
+        {isInvited
+          ? <button type="button" onClick={() => (invitation.value = refusal.value = "")}>Cancel</button>
+          : providers.map((name) => <button key={name} type="button" onClick={() => void visit(name).catch(refuse)}>Log in with {name}</button>)}
       </form>
     </main>
   );
 }
 
+const focus = (input: HTMLInputElement | null) => input?.focus();
+
 function App() {
   if (isIn.value === undefined) return null;
-  return isIn.value ? <Frame /> : <LogIn />;
+  return isIn.value && !invitation.value ? <Frame /> : <LogIn />;
+}
+
+function takeInvitation(): void {
+  const token = /^#invitation=([\w-]+)/.exec(location.hash)?.[1];
+  if (!token) return;
+  history.replaceState(null, "", "/#/applications");
+  route.value = ["applications"];
+  invitation.value = token;
 }
 
 async function start(): Promise<void> {
+  takeInvitation();
+  addEventListener("hashchange", takeInvitation);
   const token = /^#token=([\w.-]+)/.exec(location.hash)?.[1];
   if (token) {
     // Remove the single-use token from the browser history.

@@ -29,6 +29,7 @@ export const PATHS = {
   ListRoutes: "/gantry/hosts",
   ListDistributedImages: "/gantry/images",
   ListInjections: "/gantry/injections",
+  ListInvitations: "/gantry/invitations",
   ListJobs: "/gantry/jobs",
   InspectJob: "/gantry/jobs/{id}",
   NextJobTimes: "/gantry/jobs/{id}/next",
@@ -159,6 +160,7 @@ export interface Operations {
   ListRoutes: { parameters: {  }; response: Array<IngressRoute> };
   ListDistributedImages: { parameters: { application?: string; }; response: Array<DistributedImage> };
   ListInjections: { parameters: {  }; response: ActiveInjections };
+  ListInvitations: { parameters: {  }; response: Array<InvitationView> };
   ListJobs: { parameters: { filters?: string; }; response: Array<Job> };
   InspectJob: { parameters: { id: string; }; response: Job };
   NextJobTimes: { parameters: { id: string; count?: number; from?: string; }; response: Array<UpcomingTime> };
@@ -398,7 +400,7 @@ export type GitRepositoryInput = { APIURL?: string; Branch?: string; BuildMemory
 export type GitRepositoryResource = { Kind: "git-repository"; Metadata: Metadata; Spec: GitRepositoryInput; Status: GitStatus | null; };
 export type GitStatus = { Deployments: number; Environments: Array<GitEnvironment>; Error: string; FailingSince: string | null; KnownHosts: string; ObservedBranches: string; ObservedForceUpdate: number; ObservedPreviews: string; ObservedProduction: string; ObservedSpec: string; Webhooks: number; };
 export type Grant = string;
-export type GroupView = { Claims: Array<string>; CreatedAt?: string | null; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
+export type GroupView = { Claims: Array<string>; CreatedAt?: string | null; Grants: Array<Grant>; HasPassword?: boolean | null; HasTOTP?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type Handover = { Sockets?: Array<ListeningSocket>; State?: Transfer | null; };
 export type HandoverInput = { Sockets?: Array<ListeningSocketInput>; State?: TransferInput | null; };
 export type HandoverTrigger = string;
@@ -426,6 +428,7 @@ export type IngressRoute = { CertificateUntil?: number | null; Port: number; Rou
 export type InitContainer = { Command?: Array<string>; Env?: Array<string>; Image?: string; PerReplica?: boolean; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type InitContainerInput = { Command?: Array<string>; Env?: Array<string>; Image?: string; PerReplica?: boolean; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type Injection = { EndsAt: string; Fault: string; Name: string; Node: string; Peers: Array<Subnet> | null; Round: number; Settings: FaultSettings; Victim: Victim; };
+export type InvitationView = { CreatedAt?: string | null; Description: string; ExpiresAt: string; Grants: Array<Grant>; HasPassword?: boolean | null; HasTOTP?: boolean | null; Hash?: string; ID: string; Inviter: string; Members?: Array<string> | null; Path?: string | null; Version: number; };
 export type Job = { ID: string; Last: Run | null; Name: string; Next: string | null; Settings: JobSpec; Spec?: ServiceSpec | null; State: JobState; Trouble: JobProblem | null; };
 export type JobDependency = { Job: string; On: Condition; };
 export type JobProblem = { Detail: string; Kind: JobProblemKind; };
@@ -524,7 +527,7 @@ export type PrivilegesInput = { AppArmor?: AppArmorInput | null; CredentialSpec?
 export type Progress = { Done: boolean; Message: string; };
 export type ProgressUnit = "bytes" | "nodes" | "services" | "steps" | "tasks";
 export type ProjectFileInput = { Data?: string; GID?: number; Mode?: number; UID?: number; };
-export type ProviderView = { CACertificate: string; ClientID: string; ClientSecret?: string; CreatedAt?: string | null; GroupsClaim: string; HasPassword?: boolean | null; Issuer: string; Members?: Array<string> | null; Name: string; NameClaim: string; Path?: string | null; Scopes: Array<string>; Version: number; };
+export type ProviderView = { CACertificate: string; ClientID: string; ClientSecret?: string; CreatedAt?: string | null; GroupsClaim: string; HasPassword?: boolean | null; HasTOTP?: boolean | null; Issuer: string; Members?: Array<string> | null; Name: string; NameClaim: string; Path?: string | null; Scopes: Array<string>; Version: number; };
 export type PublishMode = "ingress" | "host";
 export type PublishModeInput = "ingress" | "host";
 export type PublishState = "pending-publish" | "published" | "pending-node-unpublish" | "pending-controller-unpublish";
@@ -582,7 +585,7 @@ export type RestartCondition = "none" | "on-failure" | "any";
 export type RestartConditionInput = "none" | "on-failure" | "any";
 export type RestoreTarget = "Latest" | "Backup" | { Time: string; };
 export type RestoreTargetInput = "Latest" | "Backup" | { Time: string; };
-export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
+export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; HasTOTP?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type RouteHistory = { ClientErrors: Array<number>; Latency: Array<LatencyBucket>; Requests: Array<number>; Route: string; ServerErrors: Array<number>; Service: string; Times: Array<number>; };
 export type Run = { Cause: Cause; Due: string; EndedAt: string | null; ID: RunId; Job: string; JobID: string; Needs?: Array<UpstreamRun>; Number: number; Origin: RunId | null; ReadyAt: string; Reason: string; Shards: Array<Shard>; StartedAt: string | null; State: RunState; Tasks: number; Unnotified?: boolean; Version: Version; };
 export type RunId = string;
@@ -609,7 +612,7 @@ export type Shard = { Attempts?: Array<Attempt>; DoneIn?: number | null; Name: s
 export type Signature = { Format: string; Signer: string; Signs: string; };
 export type SilenceInput = { Comment?: string; CreatedBy?: string; EndsAt: string; Matcher: string; };
 export type SilenceResource = { Kind: "silence"; Metadata: Metadata; Spec: SilenceInput; Status: null; };
-export type SocketView = { CreatedAt?: string | null; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Only: Array<Grant>; Path?: string | null; User: string; Version: number; };
+export type SocketView = { CreatedAt?: string | null; HasPassword?: boolean | null; HasTOTP?: boolean | null; Members?: Array<string> | null; Name: string; Only: Array<Grant>; Path?: string | null; User: string; Version: number; };
 export type SpreadOver = { SpreadDescriptor: string; };
 export type SpreadOverInput = { SpreadDescriptor?: string; };
 export type Stage = "snapshot" | "copy_data" | "stop_services" | "swap_data" | "restore_addons" | "revert_data" | "release_ports" | "acquire_ports" | "services";
@@ -629,7 +632,7 @@ export type TaskRuntime = "container" | "attachment";
 export type TaskRuntimeInput = "container" | "attachment";
 export type TaskSpec = { ContainerSpec?: ContainerSpec | null; ForceUpdate: number; GantryCalls?: number; GantryClass?: QosClass | null; GantryHandover?: Handover; GantryLifecycle?: Lifecycle; GantryOwner?: string; GantrySingleton?: boolean; GantryVolumeClasses?: Record<string, QosClass>; LogDriver?: LogDriver | null; NetworkAttachmentSpec?: NetworkAttachmentSpec | null; Networks?: Array<NetworkAttachmentConfig>; Placement: Placement; Resources: ResourceRequirements; RestartPolicy?: TaskRestartPolicy | null; Runtime?: TaskRuntime | ""; };
 export type TaskSpecInput = { ContainerSpec?: ContainerSpecInput | null; ForceUpdate?: number; GantryCalls?: number; GantryClass?: QosClassInput | null; GantryHandover?: HandoverInput; GantryLifecycle?: LifecycleInput; GantryOwner?: string; GantrySingleton?: boolean; GantryVolumeClasses?: Record<string, QosClassInput>; LogDriver?: LogDriverInput | null; NetworkAttachmentSpec?: NetworkAttachmentSpecInput | null; Networks?: Array<NetworkAttachmentConfigInput>; Placement?: PlacementInput; Resources?: ResourceRequirementsInput; RestartPolicy?: TaskRestartPolicyInput | null; Runtime?: TaskRuntimeInput | ""; };
-export type TeamView = { Allow: Array<Grant>; CreatedAt?: string | null; HasPassword?: boolean | null; Limits: Record<string, number>; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
+export type TeamView = { Allow: Array<Grant>; CreatedAt?: string | null; HasPassword?: boolean | null; HasTOTP?: boolean | null; Limits: Record<string, number>; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type ThrottleDevice = { Path: string; Rate: number; };
 export type ThrottleDeviceInput = { Path?: string; Rate?: number; };
 export type Timeline = { Events: Array<TimelineEvent>; Omitted: number; };
@@ -637,7 +640,7 @@ export type TimelineEvent = { About: string; Advice?: string; Application?: stri
 export type TimelineEventInput = { About?: string; Advice?: string; Application?: string; EndedAt?: string | null; IsSilenced?: boolean; Message?: string; Node?: string; Release?: number | null; Repeats?: number; Rule?: string; Severity?: SeverityInput | null; Status?: EventStatusInput; Team?: string; Time?: string; Type?: EventTypeInput; };
 export type TmpfsOptions = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };
 export type TmpfsOptionsInput = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };
-export type TokenView = { CreatedAt?: string | null; Description: string; ExpiresAt: string; HasPassword?: boolean | null; Hash?: string; ID: string; Members?: Array<string> | null; Only: Array<Grant>; Path?: string | null; Session: boolean; User: string; Version: number; };
+export type TokenView = { CreatedAt?: string | null; Description: string; ExpiresAt: string; HasPassword?: boolean | null; HasTOTP?: boolean | null; Hash?: string; ID: string; Members?: Array<string> | null; Only: Array<Grant>; Path?: string | null; Session: boolean; User: string; Version: number; };
 export type Topology = { Segments: Record<string, string>; };
 export type TopologyInput = { Segments?: Record<string, string>; };
 export type TopologyRequirementInput = { Preferred?: Array<TopologyInput>; Requisite?: Array<TopologyInput>; };
@@ -654,7 +657,7 @@ export type UpdateConfigInput = { Delay?: number; FailureAction?: FailureActionI
 export type UpdateOrder = "stop-first" | "start-first";
 export type UpdateOrderInput = "stop-first" | "start-first";
 export type UpstreamRun = { Job: string; Origin: RunId; Run: number; State: RunState; };
-export type UserView = { CreatedAt?: string | null; Disabled: boolean; Grants: Array<Grant>; Groups: Array<string>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Origin?: Origin | null; Path?: string | null; Version: number; };
+export type UserView = { CreatedAt?: string | null; Disabled: boolean; Grants: Array<Grant>; Groups: Array<string>; HasPassword?: boolean | null; HasTOTP?: boolean | null; Members?: Array<string> | null; Name: string; Origin?: Origin | null; Path?: string | null; Version: number; };
 export type Verification = { Backup: BackupRef; Command: string | null; RestoreCommand: string | null; };
 export type VerifiedImage = { Digest: string; Rule: string; Signatures: Array<Signature>; };
 export type Version = { Index: number; };
@@ -680,7 +683,7 @@ export type VolumeStandbyStatus = { CopiedAt?: string | null; ID: string; Messag
 export type WaitingFor = { Error: string; IsDown: boolean; Node: string; Tasks: Array<string>; Volumes: Array<string>; };
 export type WeightDevice = { Path: string; Weight: number; };
 export type WeightDeviceInput = { Path?: string; Weight?: number; };
-export type Whoami = { By: string; ExpiresAt?: string | null; Grants: Array<Grant>; Groups: Array<string>; HasUsers: boolean; Name: string; Only: Array<Grant>; TokenID?: string; };
+export type Whoami = { By: string; ExpiresAt?: string | null; Grants: Array<Grant>; Groups: Array<string>; HasTOTP?: boolean | null; HasUsers: boolean; Name: string; Only: Array<Grant>; TokenID?: string; };
 export type WindowSpecInput = { constraint?: string; drain?: string; duration?: string; nodes?: string; pause?: string; schedule?: string; zone?: string; };
 export type WindowView = { Name: string; Next: Maintenance | null; Nodes: Array<string>; Settings: Record<string, string>; };
 export type WriteInput = "create" | { update: string; } | { scale: string; } | { replace: string; };

@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::{sessions, table};
+use gantry_api::error::ErrorKind;
 use gantry_endpoints::auth::{PasswordLogin, RemoveToken};
 use gantry_rbac::api::{IssuedToken, Login};
 
@@ -48,8 +49,35 @@ pub async fn with_password(user: Option<String>, from_stdin: bool, context: &Con
             return Err(Error::invalid("cannot prompt for a username without a terminal: use --username"));
         }
     };
-    let login = Login { user, password: password("Password: ", from_stdin)? };
-    keep(&context.client.call(PasswordLogin { body: login }).await?, context)
+    let mut login = Login { user, password: password("Password: ", from_stdin)?, code: String::new() };
+    let issued = match context.client.call(PasswordLogin { body: login.clone() }).await {
+        Err(Error::Daemon { kind: Some(ErrorKind::CodeRequired), .. }) => {
+            login.code = code(from_stdin)?;
+            context.client.call(PasswordLogin { body: login }).await
+        }
+        other => other,
+    };
+    keep(&issued?, context)
+}
+
+/// Reads a one-time code from the next line of stdin, or prompts for it.
+pub fn code(from_stdin: bool) -> Result<String> {
+    let code = prompt::line(if from_stdin { "" } else { "One-time code: " })?;
+    match code.trim() {
+        "" => Err(Error::invalid(
+            "a one-time code is required. With --password-stdin, put it on the second line",
+        )),
+        code => Ok(code.to_owned()),
+    }
+}
+
+/// Reads a new password, asking for confirmation if it is typed interactively.
+pub fn new_password(from_stdin: bool) -> Result<String> {
+    let password = password("New password: ", from_stdin)?;
+    if !from_stdin && prompt::secret("Confirm password: ")? != password {
+        return Err(Error::invalid("the passwords do not match"));
+    }
+    Ok(password)
 }
 
 /// Saves a new session token for subsequent commands.

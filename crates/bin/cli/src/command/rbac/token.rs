@@ -57,10 +57,10 @@ pub enum Tokens {
 
 #[derive(Debug, thiserror::Error)]
 #[error("expected a duration of at least one second, such as 15m, 12h or 90d")]
-struct InvalidLifetime;
+pub(super) struct InvalidLifetime;
 
 /// Parses a Go duration or a number of days (`90d`) into seconds.
-fn lifetime(text: &str) -> Result<u64, InvalidLifetime> {
+pub(super) fn lifetime(text: &str) -> Result<u64, InvalidLifetime> {
     let seconds = gantry_model::duration::parse_with_days(text).ok().map(|it| it.as_secs());
     seconds.filter(|seconds| *seconds > 0).ok_or(InvalidLifetime)
 }

@@ -1,11 +1,13 @@
 //! `gantry user …`
 
+use super::invitation::Invitations;
+use super::login::new_password;
+use super::totp::Totp;
 use super::{GRANTS_HELP, GrantChanges, Inspect, Names, changed, created, joined, login};
 use crate::command::each::call_each;
-use crate::command::prompt;
 use crate::command::settings::Listing;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::table::{self, List};
 use clap::{Args, Subcommand};
 use gantry_endpoints::auth::{
@@ -23,6 +25,9 @@ pub enum Users {
     Create(Create),
     /// Display detailed information on one or more users
     Inspect(Inspect),
+    /// Manage the links with which people create their own users
+    #[command(subcommand)]
+    Invitation(Invitations),
     /// List users
     #[command(visible_alias = "list")]
     Ls(Listing),
@@ -39,6 +44,9 @@ pub enum Users {
         #[command(flatten)]
         names: Names,
     },
+    /// Manage one-time codes, the second factor of a password login
+    #[command(subcommand)]
+    Totp(Totp),
     /// Change a user's grants or groups, or disable the user
     #[command(after_help = GRANTS_HELP)]
     Update(Update),
@@ -106,6 +114,8 @@ impl Users {
             Users::Create(arguments) => arguments.run(context).await,
             Users::Inspect(arguments) => arguments.run(|name| InspectUser { name }, context).await,
             Users::Ls(listing) => list(&context.client.call(ListUsers {}).await?).print(&listing.shape()),
+            Users::Invitation(command) => command.run(context).await,
+            Users::Totp(command) => command.run(context).await,
             Users::Passwd(arguments) => arguments.run(context).await,
             Users::Rm { force, names } => {
                 call_each(&names.names, |name| RemoveUser { name, force }, context).await
@@ -122,15 +132,6 @@ impl Users {
             }
         }
     }
-}
-
-/// Reads a new password, asking for confirmation if it is typed interactively.
-fn new_password(from_stdin: bool) -> Result<String> {
-    let password = login::password("New password: ", from_stdin)?;
-    if !from_stdin && prompt::secret("Confirm password: ")? != password {
-        return Err(Error::invalid("the passwords do not match"));
-    }
-    Ok(password)
 }
 
 impl Create {
@@ -207,6 +208,7 @@ fn list(users: &[RecordView<User>]) -> List {
         let user = &shown.record;
         let login = match &user.origin {
             Some(origin) => format!("provider {}", origin.provider),
+            None if shown.has_totp == Some(true) => "password and code".to_owned(),
             None if shown.has_password == Some(true) => "password".to_owned(),
             None => "token or certificate".to_owned(),
         };

@@ -8,7 +8,7 @@ use gantry_endpoints::auth::{GetIdentity, ReviewAccess};
 use gantry_http_server::ApiError;
 use gantry_model::reference::Reference;
 use gantry_rbac::api::{AccessReview, Whoami};
-use gantry_rbac::record::{Group, Socket, Token, User};
+use gantry_rbac::record::{Group, Password, Socket, Token, Totp, User};
 use gantry_rbac::terms::UnknownTerm;
 use gantry_rbac::{Identity, Kind, Labels, Operation, Verb};
 use http::StatusCode;
@@ -35,6 +35,9 @@ pub async fn whoami(daemon: Shared, principal: Principal, _: GetIdentity) -> Res
         groups,
         only: only.unwrap_or_default(),
         has_users: gantry_auth::has_users(&daemon.authorizer),
+        has_totp: user
+            .and_then(|it| policy.get::<Password>(&it.name))
+            .map(|it| policy.get::<Totp>(&it.name).is_some()),
     })
 }
 

@@ -5,7 +5,9 @@ use gantry_auth::AuditEvent;
 use gantry_http_server::ApiError;
 use gantry_rbac::api::RecordView;
 use gantry_rbac::edit::{EditError, Step};
-use gantry_rbac::record::{Entry, Group, Password, Provider, RecordType, Role, Socket, Token, User};
+use gantry_rbac::record::{
+    Entry, Group, Invitation, Password, Provider, RecordType, Role, Socket, Token, Totp, User,
+};
 use gantry_rbac::{Policy, Verb, role};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,6 +31,7 @@ pub trait ApiRecord: RecordType + Default + Serialize + DeserializeOwned + Send 
 impl ApiRecord for User {
     fn show(shown: &mut RecordView<Self>, _: &Daemon, policy: &Policy) {
         shown.has_password = Some(policy.get::<Password>(&shown.record.name).is_some());
+        shown.has_totp = Some(policy.get::<Totp>(&shown.record.name).is_some());
     }
 
     fn keep(&mut self, old: &Self) {
@@ -65,6 +68,12 @@ impl ApiRecord for Provider {
 }
 
 impl ApiRecord for Token {
+    fn show(shown: &mut RecordView<Self>, _: &Daemon, _: &Policy) {
+        shown.record.hash.clear();
+    }
+}
+
+impl ApiRecord for Invitation {
     fn show(shown: &mut RecordView<Self>, _: &Daemon, _: &Policy) {
         shown.record.hash.clear();
     }

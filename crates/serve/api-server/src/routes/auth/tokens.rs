@@ -4,7 +4,7 @@
 use super::records::{audit_change, current, edit, find, shown};
 use crate::daemon::Shared;
 use axum::Extension;
-use gantry_auth::{AuditEvent, Principal, credentials};
+use gantry_auth::{AuditEvent, Principal, credentials, totp};
 use gantry_endpoints::auth::{CreateToken, ListTokens, PasswordLogin, RemoveToken};
 use gantry_http_server::ApiError;
 use gantry_http_server::peer::Client;
@@ -106,7 +106,6 @@ pub async fn login(
 ) -> Result<IssuedToken, ApiError> {
     audit_event.is_about("login", "", "");
     client.may_log_in()?;
-    let unchanged =
-        credentials::check_password(&daemon.authorizer, &audit_event, &login.user, &login.password).await?;
-    credentials::open_session(&daemon.authorizer, &audit_event, &login.user, vec![unchanged]).await
+    let steps = totp::check_login(&daemon.authorizer, &audit_event, &login).await?;
+    credentials::open_session(&daemon.authorizer, &audit_event, &login.user, steps).await
 }

@@ -1,4 +1,4 @@
-// Tokens, users, groups, teams and the audit log.
+// Tokens, users, invitations, groups, teams and the audit log.
 
 import { useState } from "preact/hooks";
 import { act, read } from "../api";
@@ -6,10 +6,12 @@ import { Remove } from "../everywhere";
 import { askForm, ensureCluster, items, lines, type Field } from "../form";
 import { here } from "../live";
 import type { GroupView, TeamView, UserView } from "../schema";
-import { ask, Card, chosenTab, Command, List, Page, State, Tabs, Trouble, usePolled } from "../ui";
+import { askToDisable, askToEnable } from "../totp";
+import { ask, Card, chosenTab, Command, List, Opener, Page, State, Tabs, Trouble, usePolled } from "../ui";
 import { ago, quoted } from "../words";
+import { Invitations } from "./invitations";
 
-const TABS = ["Tokens", "Users", "Groups", "Teams", "Audit"];
+const TABS = ["Tokens", "Users", "Invitations", "Groups", "Teams", "Audit"];
 const GRANTS: Field = { label: "Grants", type: "lines", hint: "One per line, such as viewer, administrator or deployer,team=shop." };
 
 const flags = (name: string, values: string[]) => values.map((value) => ` --${name} ${quoted(value)}`).join("");
@@ -21,12 +23,34 @@ const grants = (all: string[]) => all.length > 0 && <ul>{all.map((grant) => <li 
 
 export default function Access() {
   const tab = chosenTab(TABS, ["access"]);
-  const user = here.value?.User;
+  const [own, , again] = usePolled((signal) => read("here", "GetIdentity", {}, signal), 60_000);
+  const [codes, setCodes] = useState<string[]>();
+  const enabled = (recovery: string[]) => {
+    setCodes(recovery);
+    again();
+  };
+  const disable = async (name: string) => askToDisable(name, !(await read("here", "ReviewAccess", { verb: "update", kind: "rights" })).Allowed, again);
+  // Only a user with a password has the field.
+  const actions = typeof own?.HasTOTP === "boolean" && (
+    <>
+      <button type="button" onClick={() => askForPassword(own.Name)}>Change password</button>
+      {own.HasTOTP
+        ? <Opener open={() => disable(own.Name)}>Turn off one-time codes</Opener>
+        : <button type="button" onClick={() => askToEnable(own.Name, enabled)}>Turn on one-time codes</button>}
+    </>
+  );
   return (
-    <Page title="Access" actions={user && user !== "root" && <button type="button" onClick={() => askForPassword(user)}>Change password</button>}>
+    <Page title="Access" actions={actions}>
+      {codes && own?.HasTOTP && (
+        <Card title="Recovery codes">
+          <p>Keep these in a safe place. Each replaces a one-time code once. They cannot be displayed again.</p>
+          <Command text={codes.join("\n")} />
+        </Card>
+      )}
       <Tabs names={TABS} page={["access"]} />
       {tab === "Tokens" && <Tokens />}
       {tab === "Users" && <Users />}
+      {tab === "Invitations" && <Invitations />}
       {tab === "Groups" && <Groups />}
       {tab === "Teams" && <Teams />}
       {tab === "Audit" && <AuditLog />}
@@ -111,6 +135,7 @@ function Users() {
       cells: [user.Name, <State state={state} as={user.Disabled ? "off" : "good"} />, user.Origin?.Provider, user.Groups.join(", "), grants(user.Grants), (
         <div class="actions">
           {small("Edit", () => edit(user))}{!user.Origin && small("Set password", () => askForPassword(user.Name))}{small(verb, toggle)}
+          {user.HasTOTP && small("Turn off codes", () => askToDisable(user.Name, false, again))}
           <Remove isSmall way="here" path={path("user", user.Name)} name={user.Name} command={`user rm ${quoted(user.Name)}`} then={again} />
         </div>
       )],

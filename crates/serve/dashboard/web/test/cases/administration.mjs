@@ -1,5 +1,6 @@
 // Cases for lists, for creating objects and for access control. `acceptance/tests/dashboard/forms.rs` checks their effects.
 
+import { createHmac } from "node:crypto";
 import { cell, check, fillIn, follow, inspect, LONG, open, press, rows, see, submit, tab } from "../steps.mjs";
 
 const names = async (page, list) => (await rows(page, list).locator("td:first-child").allTextContents()).join();
@@ -97,4 +98,58 @@ export async function users(page) {
   await page.getByLabel("Only this user").fill("nobody");
   await page.keyboard.press("Enter");
   await see(page, "No entries.");
+}
+
+/** Returns the code of RFC 6238 for a Base32 key. */
+function oneTimeCode(key) {
+  const bits = [...key].map((letter) => "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567".indexOf(letter).toString(2).padStart(5, "0")).join("");
+  const step = Buffer.alloc(8);
+  step.writeBigInt64BE(BigInt(Math.floor(Date.now() / 30_000)));
+  const tag = createHmac("sha1", Buffer.from(bits.match(/.{8}/g).map((byte) => parseInt(byte, 2)))).update(step).digest();
+  return String((tag.readUInt32BE(tag[19] & 15) & 0x7fffffff) % 1e6).padStart(6, "0");
+}
+
+/** The cluster has an administrator, and `shop` has two releases. An invited colleague rolls it back. */
+export async function invitation(page) {
+  await open(page, "Access");
+  await tab(page, "Invitations");
+  await submit(page, "Invite", { For: "Carol", Role: "deployer", "Applies to": "Application shop" }, "Create link");
+  await cell(page, "invitations", "deployer,application=shop");
+  await inspect(page, "invitations");
+  const link = await page.getByRole("status").locator("code").first().innerText();
+  const carol = await page.context().browser().newPage();
+  const logIn = async (user, button) => {
+    await carol.getByLabel("Username").fill(user);
+    await carol.getByLabel("Password", { exact: true }).fill("carol's long password");
+    if (button === "Create user") await carol.getByLabel("Repeat it").fill("carol's long password");
+    await press(carol, button);
+  };
+  await carol.goto(link);
+  await logIn("ada", "Create user");
+  await see(carol, "user ada already exists");
+  await inspect(carol, "an invitation");
+  await logIn("carol", "Create user");
+  await follow(carol, "shop");
+  await tab(carol, "Deployments");
+  await submit(carol, "Roll back", {}, "Roll back");
+  await see(carol, "3 releases");
+
+  await open(carol, "Access");
+  await press(carol, "Turn on one-time codes");
+  await inspect(carol, "one-time codes");
+  const code = oneTimeCode(await carol.getByRole("dialog").locator("code").innerText());
+  await fillIn(carol, { Password: "wrong password", "Code from the app": code }, "Turn on");
+  await see(carol, "incorrect username or password");
+  await fillIn(carol, { Password: "carol's long password" }, "Turn on");
+  const [recovery] = (await carol.getByText(/^\w{8}-\w{8}\s/).innerText()).split("\n");
+  await press(carol, "Log out");
+  await logIn("carol", "Log in");
+  for (const [text, result] of [[code, "already used"], [recovery, "Logged in as carol"]]) {
+    await carol.getByLabel("One-time code").fill(text);
+    await press(carol, "Log in");
+    await see(carol, result);
+  }
+  await carol.goto(link);
+  await logIn("mallory", "Create user");
+  await see(carol, "this invitation was already used");
 }

@@ -1,0 +1,92 @@
+//! Single-use tokens with which a person creates their own user.
+
+use crate::credentials::{self, digest};
+use crate::{AuditEvent, Authorizer};
+use gantry_http_server::ApiError;
+use gantry_rbac::api::{AcceptedInvitation, IssuedInvitation, IssuedToken, NewInvitation};
+use gantry_rbac::edit::Step;
+use gantry_rbac::record::{Invitation, Record, RecordType, User};
+use gantry_rbac::{Identity, Kind, Operation, Policy, Verb};
+use std::time::Duration;
+
+const DEFAULT_LIFETIME: Duration = Duration::from_hours(7 * 24);
+const MAX_LIFETIME: Duration = Duration::from_hours(30 * 24);
+
+/// Creates an invitation. `inviter` is empty for root.
+///
+/// # Errors
+///
+/// Returns 400 if the lifetime is too long, a grant is invalid, or the cluster has no users.
+pub async fn create(
+    authorizer: &Authorizer,
+    inviter: &str,
+    new: NewInvitation,
+) -> Result<IssuedInvitation, ApiError> {
+    let NewInvitation { grants, lifetime, description } = new;
+    let lifetime = if lifetime == 0 { DEFAULT_LIFETIME } else { Duration::from_secs(lifetime) };
+    if lifetime > MAX_LIFETIME {
+        return Err(ApiError::bad_request(
+            "invalid lifetime: an invitation can be valid for at most 30 days",
+        ));
+    }
+    // Accepting it would turn on access control at a time that nobody has chosen.
+    if !crate::has_users(authorizer) {
+        return Err(ApiError::bad_request(gantry_rbac::edit::InvalidEdit::NoAdministrator.to_string()));
+    }
+    let (name, token) = credentials::id_and_secret()?;
+    let expires_at = authorizer.node.cluster.now().saturating_add(lifetime).unwrap_or_default();
+    let record = Invitation {
+        name,
+        inviter: inviter.to_owned(),
+        hash: String::new(),
+        expires_at,
+        description,
+        grants,
+    };
+    let stored = Invitation { hash: digest(&token), ..record.clone() };
+    authorizer.node.cluster.edit_rbac(vec![Step::Create(stored.into())]).await?;
+    Ok(IssuedInvitation { record, token })
+}
+
+/// Creates the invited user, removes the invitation and opens a session, all in one edit.
+///
+/// # Errors
+///
+/// Returns 403 if the invitation is not valid, and 503 on a worker. After an invalid or taken name or an invalid
+/// password, the invitation stays valid.
+pub async fn accept(
+    authorizer: &Authorizer,
+    audit_event: &AuditEvent,
+    AcceptedInvitation { token, user, password }: AcceptedInvitation,
+) -> Result<IssuedToken, ApiError> {
+    audit_event.is_of("", "invitation");
+    authorizer.node.cluster.state().await?;
+    let (policy, now) = (crate::policy(authorizer)?, authorizer.node.cluster.now());
+    let may_invite = |policy: &Policy, inviter: &str| {
+        let permissions = policy.permissions(&Identity::User(inviter.to_owned()), now);
+        inviter.is_empty()
+            || permissions.is_ok_and(|it| it.allow(&Operation::on_all(Verb::Create, Kind::Rights)))
+    };
+    let found = policy.get::<Invitation>(token.split('_').next().unwrap_or_default());
+    let is_valid = |it: &&Invitation| {
+        it.hash == digest(&token) && it.expires_at > now && may_invite(&policy, &it.inviter)
+    };
+    let Some(invitation) = found.filter(is_valid).filter(|_| policy.has_users()) else {
+        credentials::count_unauthenticated(authorizer, audit_event);
+        return Err(ApiError::forbidden(
+            "this invitation was already used, has expired or was revoked. Ask for a new one",
+        ));
+    };
+    let record =
+        Record::from(User { name: user.clone(), grants: invitation.grants.clone(), ..User::default() });
+    gantry_rbac::edit::check(&record).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    audit_event.is_of("", &format!("invitation {}", invitation.name));
+    audit_event.is_about(Verb::Create.as_str(), User::NOUN, &user);
+    audit_event.has_result(&record.summary());
+    let steps = vec![
+        Step::Remove(Invitation::key(&invitation.name)),
+        Step::Create(record),
+        Step::Create(credentials::password(&user, password).await?.into()),
+    ];
+    credentials::open_session(authorizer, audit_event, &user, steps).await
+}
