@@ -127,7 +127,7 @@ pub(super) fn move_to_secrets(project: &mut Project, passwords: &[&Parameter]) -
 
 /// Declares the passwords that services mount, and the keys of the tokens among them.
 fn declare(project: &mut Project, passwords: &[&Parameter]) {
-    fn token<'p>(password: &'p Parameter) -> Option<(&'p str, &'p str)> {
+    fn token(password: &Parameter) -> Option<(&str, &str)> {
         let argument = password.format.strip_prefix("jwt:")?;
         Some(argument.split_once(':').unwrap_or((argument, "{}")))
     }

@@ -249,7 +249,7 @@ fn forbidden(confinement: &Confinement, spec: &ServiceSpec) -> Vec<String> {
         ("another container's namespaces or volumes", host.containers().next().is_some()),
         ("cluster volumes", mounts.iter().any(|it| it.is_cluster())),
         // The volume would keep it after the permission for one installation has ended.
-        ("a volume with a device", !is_preview && devices.any(|it| it != "tmpfs")),
+        ("a volume with a device", !is_preview && devices.any(|it| !matches!(it.as_str(), "" | "tmpfs"))),
         ("published ports", is_preview && spec.ports().iter().any(|it| it.published_port != 0)),
         ("a hostname outside its domain", is_preview && !routes.all(is_own_host)),
         ("deploy.placement", is_untrusted && !(constraints.is_empty() && preferences.is_empty())),
