@@ -338,7 +338,10 @@ fn newcomer(site: &Fixture, name: &str) -> Docker {
 
 fn invitations(site: &Fixture) {
     has(&site.cli(1).fails("user invitation create --grant viewer").err, &["needs an administrator first"]);
-    let (boss, viewer) = (site.user("boss", "administrator"), site.user("vic", "viewer"));
+    let (token, viewer) = (site.user("boss", "administrator"), site.user("vic", "viewer"));
+    has(&token.fails("user invitation create --grant viewer").err, &["Log in first"]);
+    let boss = newcomer(site, "boss");
+    succeeds(&boss.with_input("login --cluster -u boss --password-stdin", PASSWORD.as_bytes()));
     let invite = |flags: &str| boss.ok(&format!("user invitation create --grant viewer {flags}"));
     let accept = |link: &str, name: &str| {
         let line = format!("user invitation accept --password-stdin {link} {name}");
@@ -349,7 +352,7 @@ fn invitations(site: &Fixture) {
         (invite("--url https://a.test/"), invite("--expires 1s"), invite(""), invite(""));
     boss.ok(&format!("user invitation rm {}", &revoked[..12]));
 
-    has(&accept(&link, "vic").err, &["user vic already exists"]);
+    ["Vic", "nobody", "uid-7"].iter().for_each(|name| has(&accept(&link, name).err, &["is taken"]));
     has(&accept(&link, "root").err, &["reserved"]);
     let accepted = std::thread::scope(|scope| {
         let tries = ["one", "two"].map(|name| (name, newcomer(site, name))).map(|(name, client)| {
@@ -369,7 +372,8 @@ fn invitations(site: &Fixture) {
     [&link, &short, &revoked, &forged]
         .iter()
         .for_each(|it| has(&accept(it, "late").err, &["Ask for a new one"]));
-    site.cli(1).ok("user update boss --grant-rm administrator");
+    site.cli(1).ok("user update boss --disable");
+    site.cli(1).ok("user update boss --enable");
     has(&accept(&orphaned, "late").err, &["Ask for a new one"]);
     assert!(!site.cli(1).ok("audit --format json").contains(&orphaned[13..]));
 }
@@ -408,7 +412,9 @@ fn one_time_codes(site: &Fixture) {
     has(&log_in(&recovery[0]).err, &["already used"]);
     has(&with_code(&bob, "user passwd --remove", "").err, &["turn off one-time codes first"]);
     has(&with_code(&bob, "user totp disable", "123").err, &["incorrect"]);
-    assert!((0..10).any(|_| log_in("123").err.contains("too many failed")));
+    assert!((0..10).any(|_| log_in("123").err.contains("too many wrong")));
+    succeeds(&log_in(&recovery[1]));
+    has(&site.cli(1).ok("audit --format json"), &["right password, wrong one-time code", "recovery code"]);
 
     site.cli(1).ok("user totp disable bob");
     succeeds(&log_in(""));

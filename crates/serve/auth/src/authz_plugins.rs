@@ -118,8 +118,10 @@ fn has_credentials(path: &str) -> bool {
         parts.as_slice(),
         ["auth"]
             | ["gantry", "login" | "providers", ..]
-            | ["gantry", "users" | "tokens"]
-            | ["gantry", "users", _, "password"]
+            | ["gantry", "users" | "tokens" | "invitations"]
+            | ["gantry", "users", _, "password" | "totp", ..]
+            | ["gantry", "addons", _, "url"]
+            | ["gantry", "dashboard", "link"]
     )
 }
 
@@ -242,5 +244,20 @@ mod tests {
         assert!(takes_archive(&Method::POST, "/gantry/store/restore"));
         assert!(takes_archive(&Method::PUT, "/gantry/moves/abc"));
         assert!(!takes_archive(&Method::POST, "/volumes/create"));
+    }
+
+    #[test]
+    fn a_plugin_gets_no_body_with_credentials() {
+        for path in [
+            "login/invitation",
+            "invitations",
+            "users/a/totp",
+            "users/a/totp/disable",
+            "addons/a/url",
+            "dashboard/link",
+        ] {
+            assert!(has_credentials(&format!("/gantry/{path}")), "{path}");
+        }
+        assert!(!has_credentials("/gantry/users/a"));
     }
 }

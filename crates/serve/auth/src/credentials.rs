@@ -46,8 +46,6 @@ struct Counts {
     users: Throttle<String>,
     tokens: Throttle<Source>,
     codes: Throttle<Source>,
-    /// By user. Whoever gets this far knows the password, so no source is exempt.
-    one_time_codes: Throttle<String>,
     /// The source of each user's last successful login. That source is exempt from the per-user limit, so
     /// attackers cannot lock the user out.
     familiar: HashMap<String, Source>,
@@ -64,7 +62,6 @@ impl Default for LoginThrottle {
                 users,
                 tokens,
                 codes: Throttle::new(FREE_ATTEMPTS.1),
-                one_time_codes: Throttle::new(FREE_ATTEMPTS.0),
                 familiar: HashMap::new(),
             }),
         }
@@ -83,17 +80,6 @@ impl LoginThrottle {
         let taken =
             taken.and_then(|()| if is_familiar { Ok(()) } else { counts.users.guess(user.to_owned(), now) });
         taken.map_err(throttled)
-    }
-
-    /// Runs `check`, which verifies a one-time code, unless the user has had too many wrong ones.
-    pub(crate) fn guess_one_time_code<T>(
-        &self,
-        user: &str,
-        check: impl FnOnce() -> Option<T>,
-    ) -> Result<Option<T>, ApiError> {
-        let (mut counts, now) = self.counts();
-        counts.one_time_codes.guess(user.to_owned(), now).map_err(throttled)?;
-        Ok(check().inspect(|_| counts.one_time_codes.refund(&user.to_owned())))
     }
 
     fn was_right(&self, place: Source, user: &str) {

@@ -6,7 +6,7 @@ use gantry_http_server::ApiError;
 use gantry_rbac::api::{AcceptedInvitation, IssuedInvitation, IssuedToken, NewInvitation};
 use gantry_rbac::edit::Step;
 use gantry_rbac::record::{Invitation, Record, RecordType, User};
-use gantry_rbac::{Identity, Kind, Operation, Policy, Verb};
+use gantry_rbac::{Policy, Verb};
 use std::time::Duration;
 
 const DEFAULT_LIFETIME: Duration = Duration::from_hours(7 * 24);
@@ -62,16 +62,9 @@ pub async fn accept(
     audit_event.is_of("", "invitation");
     authorizer.node.cluster.state().await?;
     let (policy, now) = (crate::policy(authorizer)?, authorizer.node.cluster.now());
-    let may_invite = |policy: &Policy, inviter: &str| {
-        let permissions = policy.permissions(&Identity::User(inviter.to_owned()), now);
-        inviter.is_empty()
-            || permissions.is_ok_and(|it| it.allow(&Operation::on_all(Verb::Create, Kind::Rights)))
-    };
     let found = policy.get::<Invitation>(token.split('_').next().unwrap_or_default());
-    let is_valid = |it: &&Invitation| {
-        it.hash == digest(&token) && it.expires_at > now && may_invite(&policy, &it.inviter)
-    };
-    let Some(invitation) = found.filter(is_valid).filter(|_| policy.has_users()) else {
+    let is_valid = |it: &&Invitation| it.hash == digest(&token) && it.expires_at > now;
+    let Some(invitation) = found.filter(is_valid) else {
         credentials::count_unauthenticated(authorizer, audit_event);
         return Err(ApiError::forbidden(
             "this invitation was already used, has expired or was revoked. Ask for a new one",
@@ -80,6 +73,7 @@ pub async fn accept(
     let record =
         Record::from(User { name: user.clone(), grants: invitation.grants.clone(), ..User::default() });
     gantry_rbac::edit::check(&record).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    check_name_is_free(&policy, &user)?;
     audit_event.is_of("", &format!("invitation {}", invitation.name));
     audit_event.is_about(Verb::Create.as_str(), User::NOUN, &user);
     audit_event.has_result(&record.summary());
@@ -88,5 +82,17 @@ pub async fn accept(
         Step::Create(record),
         Step::Create(credentials::password(&user, password).await?.into()),
     ];
+    audit_event.begin()?;
     credentials::open_session(authorizer, audit_event, &user, steps).await
+}
+
+/// Refuses a name that looks like another user's, or that would give the grants to an account of this node.
+fn check_name_is_free(policy: &Policy, name: &str) -> Result<(), ApiError> {
+    let accounts = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let accounts = accounts.lines().filter_map(|line| line.split(':').next());
+    let mut taken = policy.all::<User>().map(|(_, user)| user.name.as_str()).chain(accounts);
+    match name.starts_with("uid-") || taken.any(|it| it.eq_ignore_ascii_case(name)) {
+        true => Err(ApiError::conflict(format!("the name {name} is taken. Choose another one"))),
+        false => Ok(()),
+    }
 }

@@ -8,13 +8,18 @@ use gantry_http_server::ApiError;
 use gantry_rbac::api::{Login, NewTotp};
 use gantry_rbac::edit::Step;
 use gantry_rbac::record::Totp;
-use jiff::Timestamp;
+use http::StatusCode;
+use jiff::{SignedDuration, Timestamp};
 use ring::hmac;
 
 const STEP_SECS: i64 = 30;
 /// RFC 4226 requires at least 128 bits.
 const SECRET_LEN: std::ops::RangeInclusive<usize> = 16..=64;
 const RECOVERY_CODES: usize = 10;
+/// After this many wrong codes, each further one doubles the delay, up to a day.
+const FREE_ATTEMPTS: u32 = 5;
+const FIRST_DELAY: SignedDuration = SignedDuration::from_secs(30);
+const MAX_DELAY: SignedDuration = SignedDuration::from_hours(24);
 
 /// Returns the code of a time step (RFC 4226, section 5.3).
 fn code_at(secret: &[u8], step: i64) -> String {
@@ -30,15 +35,24 @@ fn hash(code: &str) -> String {
 }
 
 /// Returns the record after `code` was used up, or `None` if it is wrong. Clocks may differ by one step.
+/// Recovery codes cannot be guessed, so they work during a delay too, and nobody can lock their owner out.
 fn redeem(totp: &Totp, code: &str, now: Timestamp) -> Option<Totp> {
     let (mut totp, given, step) = (totp.clone(), hash(code), now.as_second() / STEP_SECS);
     if !totp.recovery_codes.remove(&given) {
         let secret = BASE32_NOPAD.decode(totp.secret.as_bytes()).ok()?;
         // Comparing hashes tells nothing about the code, however long it takes.
         let is_right = |step: &i64| *step > totp.last_step && hash(&code_at(&secret, *step)) == given;
-        totp.last_step = (step - 1..=step + 1).rfind(is_right)?;
+        totp.last_step = (step - 1..=step + 1).rfind(is_right).filter(|_| now >= totp.retry_at)?;
     }
-    Some(totp)
+    Some(Totp { failures: 0, retry_at: Timestamp::default(), ..totp })
+}
+
+/// Returns the record after a wrong code.
+fn count_failure(totp: &Totp, now: Timestamp) -> Totp {
+    let failures = totp.failures.saturating_add(1);
+    let delay = |excess| FIRST_DELAY.saturating_mul(2_i32.saturating_pow(excess)).min(MAX_DELAY);
+    let retry_at = failures.checked_sub(FREE_ATTEMPTS).and_then(|excess| now.checked_add(delay(excess)).ok());
+    Totp { failures, retry_at: retry_at.unwrap_or_default(), ..totp.clone() }
 }
 
 /// Verifies a password, and the code of a user who has a second factor. Returns the steps that must be part of
@@ -56,16 +70,34 @@ pub async fn check_login(
     let policy = crate::policy(authorizer)?;
     let Some((entry, totp)) = policy.entry::<Totp>(&login.user) else { return Ok(vec![unchanged]) };
     if login.code.is_empty() {
+        audit_event.has_result("right password, no one-time code");
         return Err(ApiError::unauthorized(
             "enter the one-time code from your authenticator, or a recovery code",
         )
         .of_kind(Some(ErrorKind::CodeRequired)));
     }
-    let check = || redeem(totp, &login.code, authorizer.node.cluster.now());
-    let used = authorizer.guesses.guess_one_time_code(&login.user, check)?;
-    let used =
-        used.ok_or_else(|| ApiError::unauthorized("the one-time code is incorrect, or was already used"))?;
-    Ok(vec![unchanged, Step::Replace(used.into(), entry.version)])
+    let now = authorizer.node.cluster.now();
+    if let Some(used) = redeem(totp, &login.code, now) {
+        let is_recovery = used.recovery_codes != totp.recovery_codes;
+        audit_event.has_result(if is_recovery { "recovery code" } else { "one-time code" });
+        return Ok(vec![unchanged, Step::Replace(used.into(), entry.version)]);
+    }
+    audit_event.has_result("right password, wrong one-time code");
+    if now < totp.retry_at {
+        let message = format!(
+            "too many wrong one-time codes: try again at {:.0}, or use a recovery code",
+            totp.retry_at
+        );
+        return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message));
+    }
+    // Of concurrent attempts on any managers, only one can replace this version. The others fail with the same
+    // conflict, whether their code is right or wrong.
+    authorizer
+        .node
+        .cluster
+        .edit_rbac(vec![Step::Replace(count_failure(totp, now).into(), entry.version)])
+        .await?;
+    Err(ApiError::unauthorized("the one-time code is incorrect, or was already used"))
 }
 
 /// Returns a user's new second factor, and its recovery codes.
@@ -104,6 +136,20 @@ mod tests {
         for (time, code) in [(59, "287082"), (1_111_111_109, "081804"), (20_000_000_000, "353130")] {
             assert_eq!(code_at(SECRET, time / STEP_SECS), code);
         }
+    }
+
+    #[test]
+    fn a_year_allows_few_guesses_but_always_a_recovery_code() {
+        let (secret, recovery_codes) = (BASE32_NOPAD.encode(SECRET), [hash("recovery")].into());
+        let (mut totp, start) =
+            (Totp { secret, recovery_codes, ..Totp::default() }, Timestamp::from_second(3000).unwrap());
+        while totp.retry_at < start + SignedDuration::from_hours(365 * 24) {
+            totp = count_failure(&totp, totp.retry_at.max(start));
+        }
+        assert!(totp.failures < 400, "{}", totp.failures);
+        assert!(redeem(&totp, &code_at(SECRET, 100), start).is_none());
+        let recovered = redeem(&totp, "recovery", start).unwrap();
+        assert!(redeem(&recovered, &code_at(SECRET, 100), start).is_some());
     }
 
     #[test]

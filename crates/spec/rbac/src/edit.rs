@@ -4,7 +4,7 @@ use crate::record::{
     self, Entry, Group, Invitation, Password, Provider, ROOT, Record, RecordType, Role, Socket, Token, Totp,
     User,
 };
-use crate::{Grant, InvalidName, Policy, Verb, grant, role};
+use crate::{Grant, Identity, InvalidName, Kind, Operation, Policy, Verb, grant, role};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -194,7 +194,7 @@ pub fn apply(before: &Policy, steps: &[Step], now: Timestamp) -> Result<Outcome,
         take(&mut entries, step, now)?;
     }
     drop_orphans(&mut entries, now);
-    let after = Policy::new(entries.into_values());
+    let after = without_void_invitations(Policy::new(entries.into_values()), now);
     check_references(before, &after)?;
     check_administrator(before, &after, steps)?;
     let is_new =
@@ -233,10 +233,39 @@ fn take(entries: &mut Entries, step: &Step, now: Timestamp) -> Result<(), EditEr
         entries
             .retain(|_, it| Token::from_record(&it.record).is_none_or(|it| !it.session || it.user != *name));
     }
+    // Someone else may have known the old password.
+    if let Record::Password(Password { name, .. }) = record {
+        entries.retain(|_, it| Invitation::from_record(&it.record).is_none_or(|it| it.inviter != *name));
+        if let Some(Record::Totp(totp)) =
+            entries.get_mut(&Totp::key(name)).map(|it| &mut Arc::make_mut(it).record)
+        {
+            (totp.failures, totp.retry_at) = Default::default();
+        }
+    }
     let key = record.key();
     let (version, created_at) = entries.get(&key).map_or((0, now), |old| (old.version, old.created_at));
     entries.insert(key.clone(), Arc::new(Entry { key, version, created_at, record: record.clone() }));
     Ok(())
+}
+
+/// Removes the invitations of those who may no longer create users, so that restoring that right revives none.
+fn without_void_invitations(policy: Policy, now: Timestamp) -> Policy {
+    let may_invite = |user: &String| {
+        let permissions = policy.permissions(&Identity::User(user.clone()), now);
+        permissions.is_ok_and(|it| it.allow(&Operation::on_all(Verb::Create, Kind::Rights)))
+    };
+    let is_valid =
+        |it: &Invitation| if it.inviter.is_empty() { policy.has_users() } else { may_invite(&it.inviter) };
+    if policy.all::<Invitation>().all(|(_, it)| is_valid(it)) {
+        return policy;
+    }
+    Policy::new(
+        policy
+            .entries()
+            .values()
+            .filter(|it| Invitation::from_record(&it.record).is_none_or(is_valid))
+            .cloned(),
+    )
 }
 
 /// Returns the user who owns a password, token or socket record.
@@ -285,9 +314,6 @@ fn drop_orphans(entries: &mut Entries, now: Timestamp) {
     drop_where(&|record| Some(Provider::key(&User::from_record(record)?.origin.as_ref()?.provider)));
     drop_where(&|record| owner(record).map(User::key));
     drop_where(&|record| Some(Password::key(&Totp::from_record(record)?.name)));
-    drop_where(&|record| {
-        Some(&Invitation::from_record(record)?.inviter).filter(|it| !it.is_empty()).map(|it| User::key(it))
-    });
     entries.retain(|_, entry| match &entry.record {
         Record::Token(Token { expires_at, .. }) | Record::Invitation(Invitation { expires_at, .. }) => {
             *expires_at > now

@@ -71,6 +71,10 @@ pub struct Totp {
     pub last_step: i64,
     /// The SHA-256 hashes of the unused recovery codes.
     pub recovery_codes: BTreeSet<String>,
+    /// The number of wrong codes since the last login or change of the password.
+    pub failures: u32,
+    /// Until this time, only recovery codes are checked.
+    pub retry_at: Timestamp,
 }
 
 impl fmt::Debug for Totp {
@@ -86,8 +90,8 @@ pub struct Invitation {
     /// Invitation ID, which is the public part of its token.
     #[serde(rename = "ID")]
     pub name: String,
-    /// The user who has created it, and must still be allowed to create users when it is accepted. Empty for
-    /// root.
+    /// The user who has created it. It ends when that user gets a new password, or may no longer create users.
+    /// Empty for root.
     pub inviter: String,
     /// SHA-256 hash of the token. Never returned by the API.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -78,6 +78,7 @@ impl Invitations {
                     ("ID", "ID"),
                     ("DESCRIPTION", "Description"),
                     ("GRANTS", "Grants"),
+                    ("INVITER", "Inviter"),
                     ("CREATED", "Created"),
                     ("EXPIRES", "Expires"),
                 ];
@@ -87,6 +88,12 @@ impl Invitations {
                         ("Created", created(&shown)),
                         ("ID", shown.record.name),
                         ("Description", shown.record.description),
+                        (
+                            "Inviter",
+                            Some(shown.record.inviter)
+                                .filter(|it| !it.is_empty())
+                                .unwrap_or_else(|| "root".into()),
+                        ),
                         ("Grants", joined(&shown.record.grants)),
                         ("Expires", format!("{:.0}", shown.record.expires_at)),
                     ]);

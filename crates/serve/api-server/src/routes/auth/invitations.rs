@@ -26,6 +26,12 @@ pub async fn create(
     CreateInvitation { body }: CreateInvitation,
 ) -> Result<IssuedInvitation, ApiError> {
     audit_change::<Invitation>(&principal.audit_event, Verb::Create, "");
+    // The invitation would outlive a token or a socket that was revoked.
+    if !principal.is_interactive() {
+        return Err(ApiError::denied(
+            "cannot create an invitation with a token or through a socket. Log in first with `gantry login --cluster`",
+        ));
+    }
     let inviter = principal.permissions.user.as_deref().unwrap_or_default();
     let issued = invitations::create(&daemon.authorizer, inviter, body).await?;
     audit_result(&principal.audit_event, Verb::Create, &issued.record);

@@ -126,7 +126,7 @@ export async function invitation(page) {
   };
   await carol.goto(link);
   await logIn("ada", "Create user");
-  await see(carol, "user ada already exists");
+  await see(carol, "the name ada is taken");
   await inspect(carol, "an invitation");
   await logIn("carol", "Create user");
   await follow(carol, "shop");
