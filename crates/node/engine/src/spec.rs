@@ -167,9 +167,9 @@ fn process(
     })
 }
 
-/// Replaces `$(NAME)` in a command with the secret variable `NAME`, in the syntax of Kubernetes. Any other text
-/// stays, including a shell's command substitution. The program's name stays too, because errors quote it.
-/// `variables` are `KEY=VALUE`.
+/// Replaces `$(NAME)` in a command with the secret variable `NAME`, in the syntax of Kubernetes. Any other
+/// text stays, including a shell's command substitution. The program's name stays too, because errors quote
+/// it. `variables` are `KEY=VALUE`.
 pub(crate) fn expand_secret_variables(args: &[String], variables: &[String]) -> Result<Vec<String>> {
     /// The usual limit of `execve`.
     const MAX_ADDED_BYTES: usize = 2 << 20;

@@ -211,8 +211,8 @@ pub async fn password(user: &str, password: String) -> Result<Password, ApiError
     Ok(Password { name: user.to_owned(), hash })
 }
 
-/// Verifies a user's password, but not their second factor. Returns a precondition to include in a later RBAC edit, so that the edit fails
-/// if the password has changed in the meantime.
+/// Verifies a user's password, but not their second factor. Returns a precondition to include in a later RBAC
+/// edit, so that the edit fails if the password has changed in the meantime.
 ///
 /// # Errors
 ///

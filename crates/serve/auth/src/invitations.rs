@@ -52,8 +52,8 @@ pub async fn create(
 ///
 /// # Errors
 ///
-/// Returns 403 if the invitation is not valid, and 503 on a worker. After an invalid or taken name or an invalid
-/// password, the invitation stays valid.
+/// Returns 403 if the invitation is not valid, and 503 on a worker. After an invalid or taken name or an
+/// invalid password, the invitation stays valid.
 pub async fn accept(
     authorizer: &Authorizer,
     audit_event: &AuditEvent,

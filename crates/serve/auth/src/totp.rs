@@ -3,7 +3,6 @@
 use crate::credentials::{check_password, digest, random};
 use crate::{AuditEvent, Authorizer};
 use data_encoding::BASE32_NOPAD;
-use gantry_api::error::ErrorKind;
 use gantry_http_server::ApiError;
 use gantry_rbac::api::{Login, NewTotp};
 use gantry_rbac::edit::Step;
@@ -55,8 +54,8 @@ fn count_failure(totp: &Totp, now: Timestamp) -> Totp {
     Totp { failures, retry_at: retry_at.unwrap_or_default(), ..totp.clone() }
 }
 
-/// Verifies a password, and the code of a user who has a second factor. Returns the steps that must be part of
-/// the edit that the login allows, because they use the code up.
+/// Verifies a password, and the code of a user who has a second factor. Returns the steps that must be part
+/// of the edit that the login allows, because they use the code up.
 ///
 /// # Errors
 ///
@@ -71,10 +70,7 @@ pub async fn check_login(
     let Some((entry, totp)) = policy.entry::<Totp>(&login.user) else { return Ok(vec![unchanged]) };
     if login.code.is_empty() {
         audit_event.has_result("right password, no one-time code");
-        return Err(ApiError::unauthorized(
-            "enter the one-time code from your authenticator, or a recovery code",
-        )
-        .of_kind(Some(ErrorKind::CodeRequired)));
+        return Err(ApiError::code_required());
     }
     let now = authorizer.node.cluster.now();
     if let Some(used) = redeem(totp, &login.code, now) {
@@ -90,8 +86,8 @@ pub async fn check_login(
         );
         return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message));
     }
-    // Of concurrent attempts on any managers, only one can replace this version. The others fail with the same
-    // conflict, whether their code is right or wrong.
+    // Of concurrent attempts on any managers, only one can replace this version. The others fail with the
+    // same conflict, whether their code is right or wrong.
     authorizer
         .node
         .cluster

@@ -58,6 +58,12 @@ impl ApiError {
         Self { object: Some(Box::new((kind, name))), ..error }
     }
 
+    /// Returns 401 for a login that has the right password, and also needs a one-time code.
+    pub fn code_required() -> Self {
+        Self::unauthorized("enter the one-time code from your authenticator, or a recovery code")
+            .of_kind(Some(ErrorKind::CodeRequired))
+    }
+
     /// Sets the machine-readable error kind.
     pub fn of_kind(self, kind: Option<ErrorKind>) -> Self {
         Self { kind, ..self }

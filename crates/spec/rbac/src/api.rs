@@ -78,8 +78,8 @@ pub struct Login {
 pub struct NewTotp {
     /// The user's password.
     pub password: String,
-    /// 16 to 64 random bytes in Base32, without padding. Codes have six digits, use SHA-1, and change every 30
-    /// seconds.
+    /// 16 to 64 random bytes in Base32, without padding. Codes have six digits, use SHA-1, and change every
+    /// 30 seconds.
     pub secret: String,
     /// The current code, which proves that the authenticator has the secret.
     pub code: String,

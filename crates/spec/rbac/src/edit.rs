@@ -248,7 +248,8 @@ fn take(entries: &mut Entries, step: &Step, now: Timestamp) -> Result<(), EditEr
     Ok(())
 }
 
-/// Removes the invitations of those who may no longer create users, so that restoring that right revives none.
+/// Removes the invitations of those who may no longer create users, so that restoring that right revives
+/// none.
 fn without_void_invitations(policy: Policy, now: Timestamp) -> Policy {
     let may_invite = |user: &String| {
         let permissions = policy.permissions(&Identity::User(user.clone()), now);

@@ -90,8 +90,8 @@ pub struct Invitation {
     /// Invitation ID, which is the public part of its token.
     #[serde(rename = "ID")]
     pub name: String,
-    /// The user who has created it. It ends when that user gets a new password, or may no longer create users.
-    /// Empty for root.
+    /// The user who has created it. It ends when that user gets a new password, or may no longer create
+    /// users. Empty for root.
     pub inviter: String,
     /// SHA-256 hash of the token. Never returned by the API.
     #[serde(skip_serializing_if = "String::is_empty")]

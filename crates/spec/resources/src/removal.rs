@@ -227,8 +227,8 @@ pub struct RemovalRequest {
     pub services: Option<Vec<String>>,
     /// The volumes to remove too.
     pub volumes: VolumePolicy,
-    /// Whether to also remove the data that restores have set aside, and the unused images that were built for the
-    /// application. Applies only to a whole application with all of its volumes.
+    /// Whether to also remove the data that restores have set aside, and the unused images that were built
+    /// for the application. Applies only to a whole application with all of its volumes.
     pub purge: bool,
     /// Objects to keep in any case, such as those that the Compose file declares as external.
     pub external: BTreeSet<ObjectName>,

@@ -84,7 +84,8 @@ async fn has_content(image: &str, content_id: &str, context: &Context) -> bool {
     found.is_ok_and(|it| it["Config"]["Labels"][LABEL_CONTENT] == content_id)
 }
 
-/// Gives `name` to the image that a service mounts now, if that has the content. An earlier leader has built it.
+/// Gives `name` to the image that a service mounts now, if that has the content. An earlier leader has built
+/// it.
 async fn reuse(project: &Project, name: &str, content_id: &str, context: &Context) -> Result<bool> {
     for service in project::services(&project.name, context).await? {
         let wanted = project.services.get(project::key(&service)).into_iter().flat_map(|it| &it.volumes);

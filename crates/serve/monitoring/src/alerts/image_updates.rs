@@ -7,7 +7,8 @@ use gantry_resources::image_update::ImageUpdate;
 use jiff::SignedDuration;
 use std::collections::BTreeSet;
 
-/// How long the checks must have failed. A pending alert would keep a new leader's alerts unsettled that long.
+/// How long the checks must have failed. A pending alert would keep a new leader's alerts unsettled that
+/// long.
 const FAILURE_PERIOD: SignedDuration = SignedDuration::from_hours(1);
 
 pub fn evaluate(state: &State) -> impl Iterator<Item = Alert> {

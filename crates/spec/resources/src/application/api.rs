@@ -48,8 +48,8 @@ pub struct DeployRequest {
     pub release_commit: String,
     /// Whether the specs come from an untrusted template, and may use nothing outside the application.
     pub is_template: bool,
-    /// The access to the host that a template gets nevertheless, as `KIND=NAME`. Only an administrator may set
-    /// it.
+    /// The access to the host that a template gets nevertheless, as `KIND=NAME`. Only an administrator may
+    /// set it.
     pub allowed_host_access: Vec<String>,
     /// Whether the release records a snapshot of the application's data before it changes anything.
     pub snapshot: bool,
