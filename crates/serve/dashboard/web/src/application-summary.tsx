@@ -24,7 +24,7 @@ export default function Summary({ name, own, repository, facts }: { name: string
     git?.State === "failed" && `Commit ${short(git.Commit)} failed to deploy.`,
     repository?.Status?.Error,
   ].filter(Boolean);
-  const alerts = firing.value.filter((alert) => own.some((service) => service.Name === alert.About));
+  const alerts = firing.value.filter((alert) => alert.Owner?.["com.docker.stack.namespace"] === name || own.some((service) => service.Name === alert.About));
   return (
     <>
       <Facts facts={[
