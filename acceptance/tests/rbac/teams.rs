@@ -699,6 +699,8 @@ fn transfer(site: &Fixture) {
         assert_eq!((old.ok(line).is_empty(), new.ok(line).is_empty()), (true, false), "{line}");
     }
     has(&old.fails(&file(3)).err, &["app"]);
+    let refusal = old.fails("rollback -p app").err;
+    assert!(!refusal.contains("app_web"), "{refusal}");
     new.ok("rollback -p app");
     new.ok(&format!("{} --build", file(3)));
     new.ok("compose -p app exec -T web ls /data/marker /cache/marker");

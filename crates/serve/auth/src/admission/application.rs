@@ -67,7 +67,16 @@ pub fn check_transfer(
 ///
 /// Returns 403 if the principal lacks `verb` on any service, or on the empty application.
 pub fn require(principal: &Principal, state: &State, name: &str, verb: Verb) -> Result<(), ApiError> {
-    protected(principal, state, name, verb).iter().try_for_each(|it| principal.require(&it.operation(verb)))
+    for mut resource in protected(principal, state, name, verb) {
+        let Err(refusal) = principal.require(&resource.operation(verb)) else { continue };
+        if principal.may(&resource.operation(Verb::Read)) {
+            return Err(refusal);
+        }
+        // The client knows the application's name, but must not learn those of its services and jobs.
+        name.clone_into(&mut resource.name);
+        return principal.require(&resource.operation(verb)).and(Err(refusal));
+    }
+    Ok(())
 }
 
 /// Returns whether [`require`] would allow reading.
