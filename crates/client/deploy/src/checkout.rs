@@ -32,7 +32,13 @@ pub(crate) async fn deploy(
     context: &Context,
 ) -> Result<Deployed> {
     let loaded = variables::load(request, checkout, context).await?;
-    crate::remote::warn_unset(&loaded.unset, context);
+    for name in &loaded.unset {
+        let flag = if checkout.preview.is_some() { "--preview-env" } else { "--env" };
+        context.warn(format!(
+            "the variable {name} is not set, defaulting to an empty string. Set it with `gantry git update {flag}`, \
+             or write $$ for a literal dollar sign"
+        ));
+    }
     let mut project = loaded.project;
     for name in variables::unused(&project, checkout) {
         context.warn(format!(

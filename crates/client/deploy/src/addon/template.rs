@@ -126,7 +126,9 @@ pub(super) fn project(template: &str, name: &str, values: &Variables) -> Result<
     };
     let mut project = gantry_compose::load(&request, &Files(variables))?.project;
 
+    // Errors must not name these files, which the user does not have.
     project.files.clear();
+    project.locations = gantry_compose::Locations::default();
     project.extensions.remove("x-template");
     for config in project.configs.values_mut() {
         config.content = file(&std::mem::take(&mut config.file)).unwrap_or_default().to_owned();
