@@ -226,8 +226,7 @@ mod tests {
 
     #[test]
     fn a_variable_that_is_only_mentioned_is_unused() {
-        let text =
-            "services: {web: {image: i, command: printenv COLOR $$COLOR}}\nsecrets: {a: {environment: KEY}}";
+        let text = "services: {web: {image: i, command: printenv COLOR $$COLOR, secrets: [a]}}\nsecrets: {a: {environment: KEY}}";
         assert_eq!(prepare(text).unwrap().1, ["COLOR"]);
     }
 }
