@@ -272,15 +272,15 @@ fn template(site: &Fixture) {
     let file = json!({"Name": "key", "UID": "0", "GID": "0", "Mode": 292});
     for (container, network, reason) in [
         (json!({}), "other", "the network other"),
-        (json!({}), "host", "host-network host"),
+        (json!({}), "host", "host-network=host"),
         (json!({"Secrets": [{"SecretName": "key", "File": file}]}), "app_default", "the secret key"),
         (mount("data", Value::Null), "app_default", "the volume data"),
-        (mount("app_data", bind), "app_default", "host-mount /etc"),
-        (mount("/etc", Value::Null), "app_default", "host-mount /etc"),
+        (mount("app_data", bind), "app_default", "a volume with a device"),
+        (mount("/etc", Value::Null), "app_default", "host-mount=/etc:ro"),
         (mount(&socket.to_string(), Value::Null), "app_default", "socket reader"),
-        (json!({"CapabilityAdd": ["CAP_NET_ADMIN"]}), "app_default", "capability NET_ADMIN"),
-        (json!({"GantryHostConfig": {"CgroupParent": "other"}}), "app_default", "privileged cgroups"),
-        (json!({"GantryHostConfig": {"Annotations": {"a": "b"}}}), "app_default", "privileged runtime"),
+        (json!({"CapabilityAdd": ["CAP_NET_ADMIN"]}), "app_default", "capability=NET_ADMIN"),
+        (json!({"GantryHostConfig": {"CgroupParent": "other"}}), "app_default", "privileged=cgroups"),
+        (json!({"GantryHostConfig": {"Annotations": {"a": "b"}}}), "app_default", "privileged=runtime"),
         (json!({"Labels": {"gantry.http.users": "marker"}}), "app_default", "the label gantry.http.users"),
     ] {
         has(
