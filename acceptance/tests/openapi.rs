@@ -111,6 +111,10 @@ fn reads(nodes: &Nodes) {
              --mount src=db-{{{{.Task.Slot}}}},dst=/data {IMAGE}"
         ),
         "backup create db",
+        &format!(
+            "service create -q --no-resolve-image --name addon_db -l com.docker.stack.namespace=addon \
+             -l org.gantry.addon=db {IMAGE}"
+        ),
         &format!("create --name sample {IMAGE}"),
         "service rebalance -d sample_web",
         &format!(
@@ -191,6 +195,10 @@ fn reads(nodes: &Nodes) {
         parameters = { "path.id" = "db", "query.from" = "db", "query.destination" = "default" }
 
         [[operations]]
+        include-operation-id = "InspectAddon"
+        parameters = { "path.name" = "addon" }
+
+        [[operations]]
         include-operation-id = "InspectCatalogTemplateResource"
         parameters = { name = "sample%2Fweb" }
 
@@ -213,10 +221,12 @@ fn reads(nodes: &Nodes) {
     let expected = [
         // Schemathesis takes a stream of JSON values for one malformed value.
         "SearchLogs",
-        // These need an OpenID Connect provider, an ACME server, a reboot, a lost server, a second node and a
-        // scheduler. Their schemas are also those of lists.
+        // These need an OpenID Connect provider, an ACME server, a Git server, a registry, a reboot, a lost
+        // server, a second node and a scheduler. Their schemas are also those of lists.
         "InspectProvider",
         "InspectCertificateResource",
+        "InspectGitLogResource",
+        "InspectImageUpdateResource",
         "InspectNodeRolloutResource",
         "InspectRecoveryResource",
         "InspectReservationResource",

@@ -58,11 +58,13 @@ pub struct Environment {
     pub observed_rollback: u64,
     /// Digests of what the last deployment was made from. A commit that has one of them is not deployed.
     /// Omitted from responses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,
     /// The latest release after that deployment, or 0 if it has not been looked up yet.
     pub inputs_release: u64,
     /// The same digests without the variables. A rollback holds for a commit that has one of them. Omitted
     /// from responses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<String>,
     /// The add-ons of a preview, by the name of the add-on that each stands for.
     pub addons: BTreeMap<String, OwnAddon>,
