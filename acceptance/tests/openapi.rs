@@ -66,8 +66,8 @@ fn create_objects(nodes: &Nodes) {
     let (gantry, file) = (nodes.cli(1), nodes.path("compose.yaml"));
     let web = json!({"image": IMAGE, "labels": {"a": "b"}, "volumes": ["data:/data"], "ports": ["8080:80"],
         "deploy": {"labels": {"gantry.http.host": "sample.test", "gantry.http.port": "80"}}});
-    let project =
-        json!({"name": "sample", "services": {"web": web}, "volumes": {"data": {"name": "sample"}}});
+    let project = json!({"name": "sample", "services": {"web": web}, "volumes": {"data": {"name": "sample"}},
+        "x-gantry": {"image-updates": true}});
     fs::write(&file, project.to_string()).expect("write the Compose file");
     acceptance::wait::until("the alerts are known", acceptance::cluster::WAIT_TIMEOUT, || {
         gantry.get("gantry/alerts")
@@ -138,6 +138,13 @@ fn reads(nodes: &Nodes) {
         .cli(1)
         .call("PUT", path, &json!({"Spec": {"Compose": "x-template: {}"}}))
         .expect("create a template");
+    // The commit has nothing to deploy, which leaves a log too.
+    nodes.sh(1, &format!(
+        "git init -qb main {0} && git -C {0} -c user.name=Test -c user.email=test@example.org commit -qm empty --allow-empty",
+        nodes.path("repositories/shop").display()
+    ));
+    let (_server, url) = crate::git_deployments::serve(nodes);
+    nodes.cli(1).fails(&format!("git add shop {url}"));
     nodes.cli(1).ok("team create sample");
     // The task ignores its stop signal, so the removal lasts until the test kills it.
     let stopping = nodes.cli(1).ok("ps -q --filter name=old.1");
@@ -195,6 +202,10 @@ fn reads(nodes: &Nodes) {
         parameters = { "path.id" = "db", "query.from" = "db", "query.destination" = "default" }
 
         [[operations]]
+        include-operation-id = "InspectGitLogResource"
+        parameters = { name = "shop.log-1" }
+
+        [[operations]]
         include-operation-id = "InspectAddon"
         parameters = { "path.name" = "addon" }
 
@@ -221,12 +232,10 @@ fn reads(nodes: &Nodes) {
     let expected = [
         // Schemathesis takes a stream of JSON values for one malformed value.
         "SearchLogs",
-        // These need an OpenID Connect provider, an ACME server, a Git server, a registry, a reboot, a lost
-        // server, a second node and a scheduler. Their schemas are also those of lists.
+        // These need an OpenID Connect provider, an ACME server, a reboot, a lost server, a second node and a
+        // scheduler. Their schemas are also those of lists.
         "InspectProvider",
         "InspectCertificateResource",
-        "InspectGitLogResource",
-        "InspectImageUpdateResource",
         "InspectNodeRolloutResource",
         "InspectRecoveryResource",
         "InspectReservationResource",
