@@ -68,13 +68,12 @@ pub fn check_transfer(
 /// Returns 403 if the principal lacks `verb` on any service, or on the empty application.
 pub fn require(principal: &Principal, state: &State, name: &str, verb: Verb) -> Result<(), ApiError> {
     for mut resource in protected(principal, state, name, verb) {
-        let Err(refusal) = principal.require(&resource.operation(verb)) else { continue };
-        if principal.may(&resource.operation(Verb::Read)) {
-            return Err(refusal);
+        if !principal.may(&resource.operation(verb)) && !principal.may(&resource.operation(Verb::Read)) {
+            // The client knows the application's name, but must not learn those of its services and jobs.
+            name.clone_into(&mut resource.name);
+            return Err(principal.refuse(&resource.operation(verb)));
         }
-        // The client knows the application's name, but must not learn those of its services and jobs.
-        name.clone_into(&mut resource.name);
-        return principal.require(&resource.operation(verb)).and(Err(refusal));
+        principal.require(&resource.operation(verb))?;
     }
     Ok(())
 }
