@@ -5,6 +5,7 @@
 //! stored deployment refers to existing objects by ID.
 
 mod data;
+mod request;
 
 use super::dry_run::DryRun;
 use super::objects::Objects;
@@ -24,7 +25,7 @@ use gantry_model::digest::Digest;
 use gantry_model::fault::FaultSpec;
 use gantry_model::http_ingress::all_labels;
 use gantry_model::id::ServiceId;
-use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
+use gantry_model::service::{PortConfig, Service, ServiceSpec};
 use gantry_model::team::{CONFINED_LABEL, DEFAULT_TEAM, TEAM_LABEL, set_team, team_of};
 use gantry_planner::application::image_updates::{self, Setting};
 use gantry_planner::application::objects::{Claim, Claimant};
@@ -37,17 +38,13 @@ use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
-    Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, MAX_PROJECT_FILES_SIZE, Write,
-    is_other_mode, is_part_of, service_key,
+    Application, Component, LABEL_STACK, Write, is_other_mode, is_part_of, service_key,
 };
 use gantry_resources::git_repository::GitRepository;
-use gantry_resources::release::{MAX_BUILD_LOG_LEN, MAX_FILE_SIZE, MAX_SOURCE_LEN, Release, ReleaseFiles};
+use gantry_resources::release::Release;
+use request::{check_request, set_defaults};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// The maximum number of objects in a deployment. Each object is checked against all objects before it, so
-/// the cost of validation grows quadratically.
-const MAX_WRITES: usize = 5000;
 
 /// How a deployment came about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,105 +119,9 @@ pub(super) fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiE
     ApiError::conflict(message).of_kind(Some(gantry_api::error::ErrorKind::DeploymentConflict))
 }
 
-/// Fills in the service names and labels that `gantry up` would set.
-fn set_defaults(state: &State, name: &str, request: &mut DeployRequest) {
-    let is_release = request.release_source.is_some();
-    for (key, Component { spec, .. }) in &mut request.services {
-        if spec.name.is_empty() {
-            spec.name = gantry_compose::application::service_name(name, key);
-        }
-        spec.labels.entry(LABEL_STACK.to_owned()).or_insert_with(|| name.to_owned());
-        // `compose stop` and `restart` send the stored spec, which may come from `docker stack deploy`.
-        // Adding labels would make them require update permission.
-        if !is_release && state.service_named(&spec.name).is_some_and(|old| old.spec.labels == spec.labels) {
-            continue;
-        }
-        spec.labels.entry(LABEL_SERVICE.to_owned()).or_insert_with(|| key.clone());
-        if !spec.labels.contains_key(LABEL_HASH) {
-            let hash = spec_hash(spec);
-            spec.labels.insert(LABEL_HASH.to_owned(), hash);
-        }
-    }
-}
-
-/// Computes the value of a service's hash label. The hash excludes the registry credentials and the replica
-/// count, so the label stays the same when either of them changes.
-fn spec_hash(spec: &ServiceSpec) -> String {
-    let mut spec = ServiceSpec { mode: ServiceMode::default(), ..spec.clone() };
-    clean(&mut spec);
-    Digest::from_content(&serde_json::to_vec(&spec).unwrap_or_default()).hex()
-}
-
 /// Validates the name of an application.
 pub(super) fn check_name(name: &str) -> Result<(), ApiError> {
     gantry_resources::application::check_name(name).map_err(|error| ApiError::bad_request(error.to_string()))
-}
-
-/// Validates the parts of a request that do not depend on the cluster state.
-fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
-    let invalid = |field: String, reason: &str| {
-        Err(ApiError::bad_request(format!("invalid deployment of {name}: {field}: {reason}")))
-    };
-    check_name(name)?;
-    let commit = &request.release_commit;
-    if !matches!(commit.len(), 0 | 40) || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return invalid("ReleaseCommit".to_owned(), "expected 40 hexadecimal digits");
-    }
-    let DeployRequest { networks, secrets, configs, remove_first, remove_last, services, .. } = request;
-    if networks.len()
-        + request.generated_secrets.len()
-        + request.faults.len()
-        + secrets.len()
-        + configs.len()
-        + remove_first.len()
-        + remove_last.len()
-        + services.len()
-        > MAX_WRITES
-    {
-        return invalid(
-            "Services".to_owned(),
-            &format!("a deployment may have at most {MAX_WRITES} objects"),
-        );
-    }
-    if request.project_files.iter().map(|(path, it)| path.len() + it.data.len()).sum::<usize>()
-        > MAX_PROJECT_FILES_SIZE
-    {
-        return invalid(
-            "ProjectFiles".to_owned(),
-            &format!("expected at most {MAX_PROJECT_FILES_SIZE} bytes"),
-        );
-    }
-    if let Some(source) = &request.release_source {
-        if source.len() > MAX_SOURCE_LEN {
-            return invalid("ReleaseSource".to_owned(), &format!("expected at most {MAX_SOURCE_LEN} bytes"));
-        }
-        let ReleaseFiles { compose, build_log } = &request.release_files;
-        if build_log.len() > MAX_BUILD_LOG_LEN
-            || serde_json::to_vec(compose).unwrap_or_default().len() > MAX_FILE_SIZE
-        {
-            let limits = format!(
-                "expected a Compose file of at most {MAX_FILE_SIZE} bytes and a build log of at most \
-                 {MAX_BUILD_LOG_LEN} bytes"
-            );
-            return invalid("ReleaseFiles".to_owned(), &limits);
-        }
-        if services.is_empty() && remove_first.is_empty() && remove_last.is_empty() {
-            return invalid("Services".to_owned(), "a release must deploy or remove at least one service");
-        }
-    }
-    let mut names: BTreeSet<&String> = remove_first.iter().chain(remove_last).collect();
-    for (key, Component { spec, .. }) in services {
-        if !is_part_of(&spec.labels, name) {
-            return invalid(format!("Services.{key}.Spec.Labels"), &format!("expected {LABEL_STACK}={name}"));
-        }
-        if !names.insert(&spec.name) {
-            return invalid(
-                format!("Services.{key}.Spec.Name"),
-                "this service is updated or removed more than once in the deployment",
-            );
-        }
-    }
-    Ok(())
 }
 
 /// Returns a function that tags an error with the object that caused it, so that clients can locate that
