@@ -32,13 +32,9 @@ pub(crate) async fn deploy(
     context: &Context,
 ) -> Result<Deployed> {
     let loaded = variables::load(request, checkout, context).await?;
-    for name in &loaded.unset {
-        let flag = if checkout.preview.is_some() { "--preview-env" } else { "--env" };
-        context.warn(format!(
-            "the variable {name} is not set, defaulting to an empty string. Set it with `gantry git update {flag}`, \
-             or write $$ for a literal dollar sign"
-        ));
-    }
+    let flag = if checkout.preview.is_some() { "--preview-env" } else { "--env" };
+    let remedy = format!("Set it with `gantry git update {flag}`, or write $$ for a literal dollar sign");
+    crate::remote::warn_unset_with(&loaded.unset, &remedy, context);
     let mut project = loaded.project;
     for name in variables::unused(&project, checkout) {
         context.warn(format!(

@@ -60,11 +60,13 @@ pub async fn with_copies<T>(
 /// after the `$` is read as a variable name and replaced by an empty string. The warning lets the user notice
 /// this.
 pub fn warn_unset(unset: &[String], context: &Context) {
+    warn_unset_with(unset, "If you meant a literal dollar sign, write $$", context);
+}
+
+/// Like [`warn_unset`], with another remedy.
+pub(crate) fn warn_unset_with(unset: &[String], remedy: &str, context: &Context) {
     for name in unset {
-        context.warn(format!(
-            "the variable {name} is not set, defaulting to an empty string. If you meant a \
-             literal dollar sign, write $$"
-        ));
+        context.warn(format!("the variable {name} is not set, defaulting to an empty string. {remedy}"));
     }
 }
 
