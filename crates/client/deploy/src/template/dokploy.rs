@@ -11,7 +11,7 @@ use crate::routes;
 use gantry_compose::model::{self, FileMount, MountKind, Volume};
 use gantry_compose::{Project, Variables};
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use toml::Value;
 use variables::{Budget, PARAMETER, Resolver, identifier};
@@ -22,6 +22,8 @@ const FILES_DIR: &str = "/files";
 const PROJECT_DIR: &str = "/template";
 /// Each file may become a config of each mount.
 const MAX_MOUNTS: usize = 250;
+/// The longest chain of references in `env`.
+const MAX_PASSES: usize = 16;
 /// The network that all of Dokploy's applications share.
 const SHARED_NETWORK: &str = "dokploy-network";
 
@@ -81,12 +83,17 @@ fn text(value: &Value) -> String {
 fn environment(value: &Value) -> Variables {
     let pair = |name: &str, value: &str| {
         let (name, value) = (name.trim(), value.trim());
-        let quoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
-        let value = quoted.or_else(|| value.split(" #").next()).unwrap_or_default();
+        let is_end = |rest: &str| rest.is_empty() || rest.trim_start().starts_with('#');
+        let quoted = ['"', '\''].into_iter().find_map(|quote| {
+            let text = value.strip_prefix(quote)?;
+            let (end, _) = text.match_indices(quote).find(|(at, _)| is_end(&text[at + 1..]))?;
+            Some(if quote == '"' { text[..end].replace("\\n", "\n") } else { text[..end].to_owned() })
+        });
+        let value = quoted.unwrap_or_else(|| value.split(" #").next().unwrap_or_default().to_owned());
         let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
         // The others would choose files or the project's name.
         let is_safe = !name.starts_with("COMPOSE_") || name == "COMPOSE_PROFILES";
-        (is_name && is_safe && !name.is_empty()).then(|| (name.to_owned(), value.to_owned()))
+        (is_name && is_safe && !name.is_empty()).then(|| (name.to_owned(), value))
     };
     match value {
         Value::Table(table) => table.iter().filter_map(|(name, value)| pair(name, &text(value))).collect(),
@@ -95,6 +102,45 @@ fn environment(value: &Value) -> Variables {
             text(other).split_once('=').and_then(|(name, value)| pair(name, value)).into_iter().collect()
         }
     }
+}
+
+fn is_name_part(it: char) -> bool {
+    it.is_ascii_alphanumeric() || it == '_'
+}
+
+/// Turns `$NAME` into `${NAME}` if it is defined. Other dollar signs stay, as in the hash of a password.
+fn with_braces(text: &str, is_defined: impl Fn(&str) -> bool) -> String {
+    let mut pieces = text.split('$');
+    let first = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(first, |result, piece| {
+        match piece.split_at(piece.find(|it| !is_name_part(it)).unwrap_or(piece.len())) {
+            (name, rest) if is_defined(name) => result + "${" + name + "}" + rest,
+            _ => result + "$" + piece,
+        }
+    })
+}
+
+/// Interpolates the entries of `.env` with each other, as Compose does. A table has no order, so each pass
+/// resolves one more link of a chain of references.
+fn interpolate(entries: &Variables, budget: &mut Budget) -> Result<Variables> {
+    let mut known = Variables::new();
+    for _ in 0..MAX_PASSES {
+        let mut next = Variables::new();
+        for (name, text) in entries {
+            let parts = text.split("$$").map(|part| {
+                budget.substitute(&with_braces(part, |it| entries.contains_key(it)), |_, reference| {
+                    let (other, default) = reference.split_once(":-").unwrap_or((reference, ""));
+                    let found = known.get(other).filter(|it| other != name && !it.is_empty());
+                    Ok(Some(found.map_or(default, String::as_str).to_owned()))
+                })
+            });
+            next.insert(name.clone(), parts.collect::<Result<Vec<_>>>()?.join("$"));
+        }
+        if std::mem::replace(&mut known, next) == known {
+            break;
+        }
+    }
+    Ok(known)
 }
 
 /// Reads a `template.toml`.
@@ -116,11 +162,19 @@ pub(super) fn parse(toml: &str) -> Result<(Vec<Parameter>, Config)> {
         domain.host = resolver.hostname(&domain.host, &domain.service_name, is_taken)?;
     }
     let mut environment = env.as_ref().map(environment).unwrap_or_default();
+    let names = BTreeSet::from_iter(environment.keys().cloned());
     for (name, value) in &mut environment {
-        *value = resolver.define(name, value)?;
+        let is_constant = !value.contains("$$") && with_braces(value, |it| names.contains(it)) == *value;
+        *value = if is_constant { resolver.define(name, value)? } else { resolver.resolve(value, name)? };
     }
     for File { file_path, content } in &mut files {
-        *content = resolver.resolve(content, file_path)?;
+        // A helper is named after its line's key, so that it keeps its value when the template adds a line.
+        let lines = content.split_inclusive('\n').map(|line| {
+            let before = line.split_once("${").map_or("", |(before, _)| before);
+            let key = before.rsplit(|it| !is_name_part(it)).find(|it| (1..=32).contains(&it.len()));
+            resolver.resolve(line, key.unwrap_or(file_path))
+        });
+        *content = lines.collect::<Result<_>>()?;
         *file_path = resolver.resolve(file_path, "path")?;
     }
     Ok((resolver.into_parameters(), Config { domains, environment, files }))
@@ -131,27 +185,19 @@ impl Config {
     pub fn load(&self, compose: &str, name: &str, values: &Variables) -> Result<Project> {
         let mut budget = Budget::default();
         let value_of = |reference: &str| values.get(reference.strip_prefix(PARAMETER)?);
-        let mut fill_in = |text: &str| budget.substitute(text, |_, name| Ok(value_of(name).cloned()));
-        let mut literal = Variables::from([("APP_NAME".to_owned(), name.to_owned())]);
+        let mut entries = Variables::from([("APP_NAME".to_owned(), name.to_owned())]);
         for (name, text) in &self.environment {
-            literal.insert(name.clone(), fill_in(text)?);
+            let escaped =
+                budget.substitute(text, |_, name| Ok(value_of(name).map(|it| it.replace('$', "$$"))));
+            entries.insert(name.clone(), escaped?);
         }
+        let mut fill_in = |text: &str| budget.substitute(text, |_, name| Ok(value_of(name).cloned()));
         let mut files = BTreeMap::new();
         for file in self.files.iter().filter(|it| !it.file_path.is_empty()) {
             let path = Path::new(FILES_DIR).join(fill_in(&file.file_path)?.trim_start_matches('/'));
             files.insert(PathBuf::from_iter(path.components()), fill_in(&file.content)?);
         }
-        // Compose then interpolates `.env` with its own entries.
-        let mut variables = Variables::new();
-        for (name, text) in &self.environment {
-            let value = budget.substitute(text, |_, reference| {
-                let (other, default) = reference.split_once(":-").unwrap_or((reference, ""));
-                let found = value_of(other).or(literal.get(other).filter(|_| other != name));
-                Ok(Some(found.filter(|it| !it.is_empty()).map_or(default, String::as_str).to_owned()))
-            })?;
-            variables.insert(name.clone(), value);
-        }
-        let mut project = load(compose, name, literal.into_iter().chain(variables).collect())?;
+        let mut project = load(compose, name, interpolate(&entries, &mut budget)?)?;
         keep_apart(&mut project);
         replace_mounts(&mut project, files)?;
         self.add_routes(&mut project, values)?;
@@ -284,6 +330,23 @@ mod tests {
             let found = found.map(|(name, value)| format!("{name}={}", value.as_deref().unwrap()));
             assert_eq!(Vec::from_iter(found), ["A=$1 \"x", "APP_NAME=app", "B=2", "C=$1 \"x-c"], "{env}");
         }
+    }
+
+    #[test]
+    fn env_follows_the_rules_of_a_dotenv_file() {
+        let toml =
+            r#"config.env = ['A=${B}a', 'B=${C}b', 'C="c" # one', 'D=$C $$C $2y$x', 'E="1\n2"', 'F=$F.']"#;
+        let (_, project) = load(toml, WEB).unwrap();
+        let found =
+            ["A", "D", "E", "F"].map(|name| project.services["web"].environment[name].clone().unwrap());
+        assert_eq!(found, ["cba", "c $C $2y$x", "1\n2", "."]);
+    }
+
+    #[test]
+    fn a_helper_in_a_file_is_named_after_its_key() {
+        let toml = r#"config.mounts = [{filePath = "f", content = "salt: '${hash}'\n${uuid}\nkey=${hash}"}]"#;
+        let (template, _) = load(toml, WEB).unwrap();
+        assert_eq!(Vec::from_iter(template.passwords().map(|it| &it.name)), ["salt", "f", "key"]);
     }
 
     #[test]
