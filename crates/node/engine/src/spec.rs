@@ -177,19 +177,19 @@ pub(crate) fn expand_secret_variables(args: &[String], variables: &[String]) -> 
     let mut left = MAX_ADDED_BYTES;
     let expand = |arg: &String| {
         let mut pieces = arg.split("$(");
-        let mut expanded = pieces.next().unwrap_or_default().to_owned();
+        let mut text = pieces.next().unwrap_or_default();
+        let mut expanded = text.to_owned();
         for piece in pieces {
-            match piece.split_once(')').and_then(|(name, rest)| Some((*values.get(name)?, rest))) {
-                Some((value, rest)) => {
-                    left = left.checked_sub(value.len()).ok_or_else(|| {
-                        crate::error::parameter(
-                            "the command is too long with the values of its secret variables",
-                        )
-                    })?;
-                    expanded.extend([value, rest]);
-                }
-                None => expanded.extend(["$(", piece]),
-            }
+            let found = piece.split_once(')').and_then(|(name, rest)| Some((*values.get(name)?, rest)));
+            // Before such a name, each `$$` stands for `$`.
+            let dollars = found.map_or(0, |_| text.len() - text.trim_end_matches('$').len());
+            expanded.truncate(expanded.len() - dollars.div_ceil(2));
+            let (value, rest) = found.filter(|_| dollars % 2 == 0).unwrap_or(("$(", piece));
+            left = left.checked_sub(value.len()).ok_or_else(|| {
+                crate::error::parameter("the command is too long with the values of its secret variables")
+            })?;
+            expanded.extend([value, rest]);
+            text = rest;
         }
         Ok(expanded)
     };
@@ -414,6 +414,7 @@ mod tests {
             expand("$(A) $(echo $(B)) $(PATH) $B $(").unwrap(),
             ["$(A)", "$(B) $(echo b=) $(PATH) $B $("]
         );
+        assert_eq!(expand("$$(B) $$$(B) $$(PATH) $$").unwrap()[1], "$(B) $b= $$(PATH) $$");
         assert!(expand(&"$(LARGE)".repeat(3)).is_err());
     }
 

@@ -77,7 +77,9 @@ pub(super) fn move_to_secrets(project: &mut Project, passwords: &[&Parameter]) -
         });
         for word in commands.chain(check).flatten() {
             for found @ (password, placeholder) in found_in(word) {
-                *word = word.replace(placeholder, &format!("$({})", variable(password)));
+                // A dollar sign before the reference would escape it.
+                let escaped = word.replace(&format!("${placeholder}"), &format!("$${placeholder}"));
+                *word = escaped.replace(placeholder, &format!("$({})", variable(password)));
                 needed.insert(found);
             }
         }
