@@ -83,7 +83,10 @@ pub async fn run(name: &str, options: Options<'_>, context: &Context) -> Result<
         Operation::Remove.report(Status::Done, "Service", key, context);
     }
     for object in &last.removed {
-        if let ObjectName::Volume(_) = object {
+        // Generated passwords go with the volumes, and cannot be recreated either.
+        if matches!(object, ObjectName::Volume(_))
+            || matches!((object, volumes), (ObjectName::Secret(_), VolumePolicy::All))
+        {
             report.say(&object.to_string(), "removed", true);
         }
         Operation::Remove.report_object(object, context);
