@@ -32,6 +32,8 @@ pub struct Install {
     pub values: Variables,
     /// The access to the host that an administrator allows, as `KIND=NAME`.
     pub allowed_host_access: Vec<String>,
+    /// Whether to cancel a running deployment of the application, instead of waiting for it.
+    pub replace: bool,
     /// Whether to only report what would change.
     pub dry_run: bool,
 }

@@ -67,7 +67,7 @@ async fn perform(name: String, action: Action, context: &Context) -> Result<()> 
             Ok(())
         }
         Action::Install { source, variables: values, allowed_host_access } => {
-            let options = catalog::Install { values, allowed_host_access, dry_run: false };
+            let options = catalog::Install { values, allowed_host_access, replace: false, dry_run: false };
             catalog::install(&source, &name, &options, context).await
         }
         Action::UpdateAddon { variables: values, rebuild } => {

@@ -29,6 +29,9 @@ pub enum Catalog {
         /// Only show what would change
         #[arg(long)]
         dry_run: bool,
+        /// Cancel a running deployment of the application, instead of waiting for it
+        #[arg(long)]
+        replace: bool,
         /// Set a parameter [default: its value in the installed application, or the template's default]
         #[arg(short, long, value_name = "NAME=VALUE")]
         set: Vec<String>,
@@ -75,9 +78,13 @@ impl Catalog {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             Self::Add { name, source } => add(name, &source, context).await,
-            Self::Install { allow: allowed_host_access, dry_run, set, template, name } => {
-                let options =
-                    Install { values: syntax::strict_map("--set", &set)?, allowed_host_access, dry_run };
+            Self::Install { allow: allowed_host_access, dry_run, replace, set, template, name } => {
+                let options = Install {
+                    values: syntax::strict_map("--set", &set)?,
+                    allowed_host_access,
+                    replace,
+                    dry_run,
+                };
                 install(&template, &name, &options, context).await
             }
             Self::Ls { format, quiet, words } => list(format.as_deref(), quiet, &words, context).await,

@@ -2,6 +2,7 @@
 
 use super::{Entry, Install};
 use crate::context::Context;
+use crate::deployment::IfRunning;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::template::object_name;
@@ -41,7 +42,9 @@ pub async fn install(
     // Do not record a Compose file that does not exist.
     project.files.clear();
     project.dir.clone_from(&origin.text);
-    up::run(project, &Options { dry_run: options.dry_run, ..Options::exact(origin) }, context).await
+    let if_running = if options.replace { IfRunning::Cancel } else { IfRunning::Wait };
+    up::run(project, &Options { dry_run: options.dry_run, if_running, ..Options::exact(origin) }, context)
+        .await
 }
 
 /// Fails if another application has one of the project's routes. Services may share a route on purpose, but a
