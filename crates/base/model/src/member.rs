@@ -190,9 +190,20 @@ pub struct HealthReport {
     /// The line `recoverable=FROM [UNTIL]`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recoverable: Option<RecoverablePeriod>,
+    /// The line `lag=SECONDS`, rounded down to one of a few steps, because each change is a write to the store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag: Option<u64>,
 }
 
+/// The values of [`HealthReport::lag`].
+const LAG_STEPS: [u64; 7] = [0, 5, 15, 30, 60, 300, 3600];
+
 impl HealthReport {
+    /// Returns the lag as text, such as `<5s` or `>30s`.
+    pub fn describe_lag(&self) -> Option<String> {
+        self.lag.map(|lag| if lag == 0 { format!("<{}s", LAG_STEPS[1]) } else { format!(">{lag}s") })
+    }
+
     /// Reads the output of a health check, and ignores other lines. Returns `None` if it reports nothing.
     pub fn parse(output: &str) -> Option<Self> {
         let time = |text: &str| text.parse::<jiff::Timestamp>().ok().map(Time::from);
@@ -203,6 +214,9 @@ impl HealthReport {
                 "alert" if let Ok(problem) = first.parse() => {
                     let text = rest.chars().filter(|it| !it.is_control()).take(MAX_PROBLEM_LEN);
                     report.problems.insert(problem, text.collect());
+                }
+                "lag" if let Ok(lag) = value.parse::<u64>() => {
+                    report.lag = LAG_STEPS.into_iter().rfind(|it| *it <= lag)
                 }
                 "backup" => report.is_backup_due = value == "due",
                 "recoverable" => {
@@ -234,6 +248,9 @@ pub struct MemberView {
     pub ready: bool,
     /// The role that the member's health check reports, if any.
     pub role: String,
+    /// How far a replica is behind its primary, such as `<5s` or `>30s`. Empty unless it reports that.
+    #[serde(default)]
+    pub lag: String,
     /// Why the member is not ready, or why it still runs on a drained node.
     pub message: String,
     /// The ID of the member's current task.
@@ -244,6 +261,13 @@ pub struct MemberView {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_changes_of_the_lag_do_not_change_the_report() {
+        let lags =
+            ["0", "4", "16", "29", "-1"].map(|it| HealthReport::parse(&format!("lag={it}"))?.describe_lag());
+        assert_eq!(lags.map(Option::unwrap_or_default), ["<5s", "<5s", ">15s", ">15s", ""]);
+    }
 
     #[test]
     fn a_health_report_has_only_known_lines_of_limited_length() {

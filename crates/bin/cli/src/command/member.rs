@@ -101,6 +101,7 @@ fn list(members: Vec<MemberView>) -> List {
         ("ADDRESS", "Address"),
         ("READY", "Ready"),
         ("ROLE", "Role"),
+        ("LAG", "Lag"),
         ("MESSAGE", "Message"),
     ];
     let mut list = List::new(&columns, "Name");
@@ -111,6 +112,7 @@ fn list(members: Vec<MemberView>) -> List {
             ("Address", text(member.address)),
             ("Ready", member.ready.to_string()),
             ("Role", member.role),
+            ("Lag", member.lag),
             ("Message", member.message),
         ]);
     }

@@ -187,7 +187,7 @@ pub(crate) fn removed_by(service: &Service, new: &ServiceSpec) -> Option<String>
 
 /// Returns the API representation of a service's members.
 pub fn views(state: &State, service: &Service) -> Vec<MemberView> {
-    let (ready, roles) = (ready(state, service), roles(state, service));
+    let (ready, roles, reports) = (ready(state, service), roles(state, service), reports(state, service));
     let mut blocked: BTreeMap<u64, String> = blocked_drains(state, service).collect();
     let mut tasks: Vec<&Task> = state.tasks_of_service(&service.id).map(AsRef::as_ref).collect();
     tasks.sort_by_key(|task| task.created_at);
@@ -203,6 +203,7 @@ pub fn views(state: &State, service: &Service) -> Vec<MemberView> {
             address: member.address(),
             ready: ready.contains_key(&slot),
             role: roles.get(&slot).copied().unwrap_or_default().to_owned(),
+            lag: reports.get(&slot).and_then(|it| it.describe_lag()).unwrap_or_default(),
             message: match ready.contains_key(&slot) {
                 true => blocked.remove(&slot).map(|reason| format!("its node is drained, but {reason}")),
                 false => Some(why_not_ready(state, service, slot)),

@@ -180,6 +180,7 @@ class Replication:
 
     def check_primary(self, local):
         self.pending.clear()
+        server.report("lag")
         (STATE / "ready").touch()
         is_blocked = local.is_waiting or local.needs_standby and not local.has_standby
         alert = "alert=CommitsBlocked no write can commit, because no replica confirms it"
@@ -206,13 +207,15 @@ class Replication:
         if position != self.position or is_streaming or is_cloning or not is_reachable:
             self.position, self.progressed_at = position, now
         if target is None:
-            # During an election, a replica stays as it was.
+            # During an election, a replica stays as it was, with an unknown lag.
+            server.report("lag")
             return
         if not self.pending or now - self.pending[-1][0] > 1 and len(self.pending) < 1000:
             self.pending.append((now, target))
         has_advanced = False
         while self.pending and is_streaming and self.pending[0][1] <= position:
             has_advanced = now - self.pending.popleft()[0] < MAX_LAG
+        server.report("lag", f"lag={now - self.pending[0][0] if self.pending else 0:.0f}")
         if has_advanced:
             (STATE / "ready").touch()
             server.report("replication")
