@@ -127,7 +127,12 @@ impl Fixture {
 
 /// Runs the named browser scenario.
 pub fn browse(case: &str, address: &str) {
-    let output = wait::output(&mut browser(case, address)).expect("run node");
+    browse_with_env(case, address, &[]);
+}
+
+/// Runs the named browser scenario with these environment variables.
+pub fn browse_with_env(case: &str, address: &str, variables: &[(&str, String)]) {
+    let output = wait::output(browser(case, address).envs(variables.iter().cloned())).expect("run node");
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{told}");
     print!("{}", String::from_utf8_lossy(&output.stdout));

@@ -1,6 +1,7 @@
 //! Tests of deployments from Git and of the catalog, with real Git repositories.
 
 mod catalog;
+mod first_hour;
 mod gitea;
 mod sources;
 mod state;
@@ -101,8 +102,11 @@ impl Fixture {
             std::fs::write(setup.path(name), pem).expect("write a file");
             flags.push(format!("--dashboard-tls-{name}={}", setup.path(name).display()));
         }
-        let nodes = setup.flags(&Vec::from_iter(flags.iter().map(String::as_str))).up();
-        (1..=count).for_each(|number| nodes.import_quick_to_stop(number));
+        Self::on(setup.flags(&Vec::from_iter(flags.iter().map(String::as_str))).up())
+    }
+
+    fn on(nodes: Nodes) -> Self {
+        (1..=nodes.all().len()).for_each(|number| nodes.import_quick_to_stop(number));
         std::fs::create_dir_all(nodes.path("repositories/shop")).expect("create a directory");
         let (_server, url) = serve(&nodes);
         let fixture = Self { _server, nodes, url };
@@ -566,5 +570,6 @@ pub fn register(suite: &mut Suite) {
         || Fixture::new(1),
         &[CASES, catalog::CASES, gitea::CASES, sources::CASES, state::CASES],
     );
+    suite.add("git_deployments", first_hour::empty_server, &[first_hour::CASES]);
     suite.add("git_deployments", || Fixture::new(3), &[CLUSTER_CASES]);
 }

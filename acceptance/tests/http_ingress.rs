@@ -4,6 +4,7 @@ mod autoscaling;
 mod browser;
 pub mod certificates;
 mod config;
+mod dashboard;
 mod dns_challenges;
 mod draining;
 mod floating_ip;
@@ -26,7 +27,7 @@ use acceptance::nodes::{Nodes, Setup};
 use acceptance::suite::{Case, Suite, case, full};
 use acceptance::traffic::{RequestFn, Traffic};
 use acceptance::{request, wait};
-use certificates::PEBBLE;
+use certificates::with_acme;
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -50,10 +51,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("http_ingress", dns_challenges::up, &[dns_challenges::CASES]);
     suite.add("http_ingress", waiting::up, &[waiting::CASES]);
     suite.add("http_ingress", ports::up, &[ports::CASES]);
-    let up = || {
-        let setup = Setup::new(3).flags(&["--acme-email=admin@shop.example", "--acme-server", PEBBLE]);
-        with_image(setup.up())
-    };
+    let up = || with_acme(with_image(Setup::new(3).up()));
     suite.add(
         "http_ingress",
         up,
@@ -64,6 +62,7 @@ pub fn register(suite: &mut Suite) {
             functions::CASES,
             certificates::CASES,
             config::CASES,
+            dashboard::CASES,
             load_balancer::CASES,
             renewal::CASES,
             websocket::CASES,

@@ -225,6 +225,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "compose",
             "task",
             "registry",
+            "router",
             "cluster",
             "http-client",
             "http-server",

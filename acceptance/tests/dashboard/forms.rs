@@ -1,6 +1,6 @@
 //! Submits the dashboard's forms in a browser against one node, and checks their effects with the CLI.
 
-use super::{Dashboard, browser};
+use super::Dashboard;
 use acceptance::docker::Docker;
 use acceptance::nodes::{Nodes, Setup};
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
@@ -64,9 +64,7 @@ fn browse(nodes: &Nodes, case: &str, variables: &[(&str, String)]) {
 
 fn browse_as(user: &Docker, case: &str, variables: &[(&str, String)]) {
     let dashboard = Dashboard::by(user, "dashboard");
-    let output = wait::output(browser(case, &dashboard.address).envs(variables.iter().cloned()));
-    let output = output.expect("run node");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    super::browse_with_env(case, &dashboard.address, variables);
 }
 
 /// Deploys an application, and returns what `gantry up` printed.

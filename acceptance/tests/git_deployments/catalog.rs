@@ -213,11 +213,7 @@ fn browser(it: &Fixture) {
     browse_with("catalogs", &Dashboard::by(&it.cli(), "dashboard"), &it.url);
     browse_with("hostAccess", &Dashboard::by(&it.cli(), "dashboard"), "");
     it.cli().ok("down --volumes -p greedy");
-    // The nodes cannot reach Debian's mirrors, so the add-on's base image already has its packages.
-    it.cli().ok(&format!("import {} etcd:1", fixtures::debian("etcd-server,etcd-client,curl").display()));
-    let base = "FROM etcd:1\nRUN ln -sf /bin/true /usr/bin/apt-get\n";
-    let built = it.cli().with_input("build -q -t debian:trixie-slim -", base.as_bytes());
-    assert_eq!(built.code, 0, "{}", built.err);
+    prepare_etcd(it);
     browse_with("templates", &Dashboard::by(&it.limited_user(), "dashboard"), "");
     assert_eq!(it.cli().ok("addon ls -q"), "");
     assert!(it.page().starts_with("Hello! "), "{}", it.page());
@@ -225,4 +221,13 @@ fn browser(it: &Fixture) {
         it.cli().ok("service ls --format {{.Name}} -f label=gantry.team=b -f name=hello_web"),
         "hello_web"
     );
+}
+
+/// Lets the first node build the image of the etcd add-on.
+pub fn prepare_etcd(it: &Fixture) {
+    // The nodes cannot reach Debian's mirrors, so the add-on's base image already has its packages.
+    it.cli().ok(&format!("import {} etcd:1", fixtures::debian("etcd-server,etcd-client,curl").display()));
+    let base = "FROM etcd:1\nRUN ln -sf /bin/true /usr/bin/apt-get\n";
+    let built = it.cli().with_input("build -q -t debian:trixie-slim -", base.as_bytes());
+    assert_eq!(built.code, 0, "{}", built.err);
 }

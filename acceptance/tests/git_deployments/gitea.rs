@@ -19,18 +19,19 @@ pub const CASES: &[Case<Fixture>] = &[
 
 const WEBHOOK_SECRET: &str = "open-sesame";
 
-struct Gitea {
+pub struct Gitea {
     _server: Server,
-    address: SocketAddr,
+    pub address: SocketAddr,
     ssh_address: SocketAddr,
     /// The token of `ada`, who owns the repository.
-    owner: String,
+    pub owner: String,
     /// The token of `eve`, who may only read it.
     reader: String,
 }
 
 impl Gitea {
-    fn start(it: &Fixture) -> Self {
+    /// Starts Gitea. It resolves `gantry.shop.example` to the first node.
+    pub fn start(it: &Fixture) -> Self {
         let bin = fixtures::conda(&["gitea=1.25.5"]).join("bin");
         let (dir, address) = (it.nodes.path("gitea"), free_address(&it.nodes));
         let ssh_address = free_address(&it.nodes);
@@ -46,8 +47,13 @@ impl Gitea {
         std::fs::create_dir_all(&dir)
             .and_then(|()| std::fs::write(dir.join("app.ini"), config))
             .expect("configure");
+        let hosts = format!("127.0.0.1 localhost\n{} gantry.shop.example\n", it.nodes.address(1));
+        std::fs::write(dir.join("hosts"), hosts).expect("write a file");
         let gitea = |line: &str| {
-            let mut command = Command::new(bin.join("gitea"));
+            let mut command = fixtures::with_private_mounts("sh");
+            command
+                .args(["-c", r#"mount --bind "$HOME/hosts" /etc/hosts && exec "$0" "$@""#])
+                .arg(bin.join("gitea"));
             command.env_clear().env("PATH", "/usr/bin:/bin").env("HOME", &dir).env("USER", "root");
             command
                 .env("GITEA_WORK_DIR", &dir)
@@ -68,7 +74,7 @@ impl Gitea {
         Self { _server: Server::start(&mut gitea("web"), address), address, ssh_address, owner, reader }
     }
 
-    fn call(&self, token: &str, method: &str, path: &str, body: &Value) -> Value {
+    pub fn call(&self, token: &str, method: &str, path: &str, body: &Value) -> Value {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "--fail-with-body", "--noproxy", "*", "-X", method, "--json", &body.to_string()]);
         curl.args([
@@ -80,7 +86,7 @@ impl Gitea {
     }
 
     /// Waits until a commit has these statuses, oldest first. Returns the link of the last one.
-    fn await_statuses(&self, commit: &str, expected: &[&str]) -> String {
+    pub fn await_statuses(&self, commit: &str, expected: &[&str]) -> String {
         wait::until("the statuses are reported", WAIT_TIMEOUT, || {
             let listed =
                 self.call(&self.owner, "GET", &format!("repos/ada/shop/statuses/{commit}"), &json!({}));

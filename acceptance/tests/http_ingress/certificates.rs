@@ -34,10 +34,24 @@ pub fn write(path: &Path, text: &str) {
     written.unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
 }
 
-/// Starts Pebble on the first node, with a DNS server that resolves every name to node 2. Certificates are
-/// valid for `life` seconds.
+/// Has the cluster order its certificates from Pebble.
+pub fn with_acme(nodes: Nodes) -> Nodes {
+    nodes.cli(1).ok(&format!("ingress update --acme-email admin@shop.example --acme-server {PEBBLE}"));
+    nodes
+}
+
+/// Saves the root certificate of the running Pebble, and returns its path.
+pub fn save_root(nodes: &Nodes) -> PathBuf {
+    let (own, path) = (nodes.path("pebble.pem"), nodes.path("root.pem"));
+    let url = format!("https://{AUTHORITY}/roots/0");
+    write(&path, &nodes.sh(1, &format!("curl -fsS --noproxy '*' --cacert {} {url}", own.display())));
+    path
+}
+
+/// Starts Pebble on the first node, with a DNS server that resolves every name to node 2, or to the
+/// only node. Certificates are valid for `life` seconds.
 pub fn pebble(nodes: &Nodes, life: u32) -> ChildGuard {
-    let address = nodes.address(2).to_string();
+    let address = nodes.address(nodes.all().len().min(2)).to_string();
     let dns = [
         "-defaultIPv4",
         &address,
@@ -141,8 +155,7 @@ fn by_themselves(nodes: &Nodes) {
 }
 
 fn by_alpn(_: &Nodes) {
-    let flags = ["--acme-email=admin@shop.example", "--acme-server", PEBBLE, "--http-ingress-listen=off"];
-    let nodes = &with_image(Setup::new(2).flags(&flags).up());
+    let nodes = &with_acme(with_image(Setup::new(2).flags(&["--http-ingress-listen=off"]).up()));
     let _servers = pebble(nodes, VALIDITY_SECS);
     let _shop = nodes.service("shop").flags("--label gantry.http.host=www.shop.example").create();
     wait::until("there is a certificate", 2 * WAIT_TIMEOUT, || {
@@ -245,14 +258,14 @@ fn missing_settings(_: &Nodes) {
     let setup = Setup::new(2);
     let config = setup.path("daemon.json");
     write(&config, "{}");
-    let nodes = &setup.flags(&["--config-file", &config.display().to_string(), "--acme-server", PEBBLE]).up();
+    let nodes = &setup.flags(&["--config-file", &config.display().to_string()]).up();
     // The name must look public. It is never resolved.
     create_route(nodes, "shop", &["gantry.http.host=shop.gantry-test"]);
     for command in ["service hosts", "status", "doctor"] {
-        await_line(nodes, command, &["shop.gantry-test", "Set acme-email"]);
+        await_line(nodes, command, &["shop.gantry-test", "ingress update --acme-email"]);
     }
-    write(&config, r#"{"acme-email": "admin@shop.example"}"#);
+    write(&config, r#"{"acme-dns-hook": "/bin/true"}"#);
     nodes.kill_daemon(2);
     nodes.start_daemon(2);
-    await_line(nodes, "status", &["has no acme-email", "but the leader"]);
+    await_line(nodes, "status", &["has a DNS provider", "but the leader has none"]);
 }

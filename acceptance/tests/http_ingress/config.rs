@@ -109,7 +109,7 @@ fn formats(nodes: &Nodes) {
         assert_eq!(config[0]["HTTPSRedirect"], "permanent");
         assert_eq!(config[0]["Middlewares"], json!({"m": {"ratelimit.average": "5"}}));
     }
-    assert_eq!(cli.ok("resource ls -q ingress-config"), "");
+    assert_eq!(cli.ok("ingress middleware ls -q"), "", "a dry run has stored something");
 }
 
 fn restarts(nodes: &Nodes) {

@@ -4,7 +4,8 @@
 //! succeeds only if Gantry waits for the record to propagate.
 
 use super::certificates::{
-    PEBBLE, VALIDITY_SECS, await_certificate, await_line, create_route, issuer, pebble_with_dns, write,
+    PEBBLE, VALIDITY_SECS, await_certificate, await_line, create_route, issuer, pebble_with_dns, with_acme,
+    write,
 };
 use acceptance::children::ChildGuard;
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -46,12 +47,12 @@ pub fn up() -> Nodes {
     configure(&config, &json!({}));
     let nodes = setup.flags(&["--config-file", &config.display().to_string()]).up();
     nodes.docker(1).ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));
-    nodes
+    with_acme(nodes)
 }
 
 fn configure(file: &Path, overrides: &Value) {
     let mut settings = json!({
-        "acme-email": "admin@shop.test", "acme-server": PEBBLE, "acme-dns-resolvers": [PRIMARY],
+        "acme-dns-resolvers": [PRIMARY],
         "acme-dns-server": PRIMARY, "acme-dns-key-file": file.with_file_name("tsig.key"),
     });
     for (key, value) in overrides.as_object().expect("an object") {
@@ -190,7 +191,6 @@ fn failures(nodes: &Nodes) {
     for (overrides, expected) in [
         (json!({"acme-dns-key-file": SECRET}), "failed to read acme-dns-key-file"),
         (json!({"acme-dns-hook": "/bin/true"}), "set either"),
-        (json!({"acme-email": null}), "require acme-email"),
     ] {
         configure(&config, &overrides);
         let mut command = Command::new(acceptance::nodes::gantry());
@@ -242,7 +242,7 @@ fn changed_server(nodes: &Nodes) {
     drop(staging);
     // Pebble creates a new CA when it starts. The new certificate must win although it expires first.
     let _production = pebble_with_dns(nodes, VALIDITY_SECS / 2, &format!("{SECONDARY}:53"));
-    restart(nodes, &json!({"acme-server": format!("{PEBBLE}?production")}));
+    nodes.cli(1).ok(&format!("ingress update --acme-server {PEBBLE}?production"));
     wait::until("the certificate is from the new server", WAIT_TIMEOUT, || {
         let new = issuer(nodes, 1, "shop.test")?;
         assert!(new.contains("Pebble"), "{new}");

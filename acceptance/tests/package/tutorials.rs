@@ -98,7 +98,10 @@ fn run(machine: &Machine, page: &str) {
     machine.ok("rm -f /run/tutorial.env");
     for step in steps {
         println!("$ {}", step.script.trim_end());
-        machine.write("srv/step.sh", format!("{SHELL_PRELUDE}{}", step.script).as_bytes());
+        // Pebble stands in for Let's Encrypt.
+        let script =
+            step.script.replace("--acme-email", "--acme-server https://acme.test:14000/dir --acme-email");
+        machine.write("srv/step.sh", format!("{SHELL_PRELUDE}{script}").as_bytes());
         let output = if step.retries {
             wait::until(&step.script, RETRY_TIMEOUT, || attempt(machine, &step))
         } else {

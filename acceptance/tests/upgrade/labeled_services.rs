@@ -18,8 +18,6 @@ pub fn with_config(setup: Setup) -> Setup {
     let config = json!({
         "http-ingress-tls-listen": TLS_PORT.to_string(),
         "http-ingress-access-log": setup.path(ACCESS_LOG),
-        "acme-email": "admin@shop.example",
-        "acme-server": PEBBLE,
     });
     let file = setup.path("daemon.json");
     std::fs::write(&file, config.to_string()).expect("write daemon.json");
@@ -39,6 +37,7 @@ impl<'a> LabeledServices<'a> {
     /// image, and must be the leader, because only it reaches the ACME server.
     pub fn create(nodes: &'a Nodes) -> Self {
         let acme_server = pebble(nodes, VALIDITY_SECS);
+        nodes.cli(1).ok(&format!("ingress update --acme-email admin@shop.example --acme-server {PEBBLE}"));
         let constraint = format!("--constraint=node.hostname=={}", nodes.hostname(1));
         let create = |name: &str, labels: &[&str], command: &[&str]| {
             let mut args = vec!["service", "create", "-d", "--no-resolve-image", &constraint, "--name", name];

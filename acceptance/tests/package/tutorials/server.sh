@@ -5,12 +5,6 @@ echo 'StrictHostKeyChecking accept-new' >.ssh/config
 cp /srv/shared/*.crt /usr/local/share/ca-certificates
 update-ca-certificates
 
-# Use Pebble without touching daemon.json, which the tutorials write.
-start=$(dpkg-deb --fsys-tarfile gantry.deb | tar -xO --wildcards '*/gantry.service' | grep ^ExecStart=)
-mkdir /etc/systemd/system/gantry.service.d
-printf '[Service]\nExecStart=\n%s --acme-server https://acme.test:14000/dir\n' "$start" \
-    >/etc/systemd/system/gantry.service.d/pebble.conf
-
 # The README installs the package from where the build leaves it.
 mkdir -p target/dist/release/package
 ln gantry.deb target/dist/release/package

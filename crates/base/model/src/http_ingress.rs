@@ -19,12 +19,15 @@ const PORT_LABEL: &str = "gantry.http.port";
 /// Prefix of autoscaler labels.
 pub const SCALE_PREFIX: &str = "gantry.scale.";
 
-/// Label that marks a secret as a PEM certificate and key. Its value is ignored, because the certificate
-/// lists its own hostnames.
+/// Label that marks a secret as a PEM certificate and key. The certificate lists its own hostnames. If the
+/// value is a hostname of the dashboard, the secret stays on the managers.
 pub const CERTIFICATE_LABEL: &str = "gantry.http.certificate";
 
 /// Label on secrets obtained through ACME. Its value is the ACME server's address.
 pub const ACME_LABEL: &str = "gantry.http.acme";
+
+/// Label on the secret of the ACME account. Its value is the contact address that the server has.
+pub const ACME_CONTACT_LABEL: &str = "gantry.http.acme-contact";
 
 /// Label on configs that hold an ACME challenge response. Its value is the challenge token.
 pub const CHALLENGE_LABEL: &str = "gantry.http.challenge";

@@ -1,9 +1,11 @@
-//! The cluster-wide configuration of HTTP ingress: defaults for all routes, and shared middlewares.
+//! The cluster-wide configuration of HTTP ingress: defaults for all routes, shared middlewares, the ACME
+//! account and the dashboard's hostnames.
 
 use crate::subnet::Subnet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The name of the cluster's only `ingress-config` resource, and of the default servers transport.
 pub const DEFAULT_NAME: &str = "default";
@@ -35,6 +37,11 @@ pub struct IngressConfig {
     /// TLS settings for HTTPS backends, by lowercase name. `default` applies to Traefik services that name
     /// no transport.
     pub servers_transports: BTreeMap<String, ServersTransport>,
+    /// The account with which the leader orders certificates.
+    #[serde(rename = "ACME")]
+    pub acme: AcmeConfig,
+    /// Where and to whom the dashboard is served.
+    pub dashboard: DashboardConfig,
 }
 
 impl Default for IngressConfig {
@@ -47,7 +54,64 @@ impl Default for IngressConfig {
             constraints: Vec::new(),
             middlewares: BTreeMap::new(),
             servers_transports: BTreeMap::new(),
+            acme: AcmeConfig::default(),
+            dashboard: DashboardConfig::default(),
         }
+    }
+}
+
+/// An account at an ACME server (RFC 8555).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
+pub struct AcmeConfig {
+    /// The contact address. Setting it accepts the server's terms of service. While it is empty, no
+    /// certificate is ordered or renewed.
+    pub email: String,
+    /// The URL of the server's directory. Empty stands for Let's Encrypt.
+    pub server: String,
+}
+
+impl AcmeConfig {
+    /// Returns the URL of the server's directory, or `None` if ACME is turned off.
+    pub fn directory(&self) -> Option<&str> {
+        const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+        (!self.email.is_empty()).then_some(if self.server.is_empty() { LETS_ENCRYPT } else { &self.server })
+    }
+}
+
+/// The dashboard on the HTTPS entry point. The reverse proxies pass its connections on to a manager without
+/// decrypting them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
+pub struct DashboardConfig {
+    /// The lowercase hostnames of the dashboard and of Git webhooks. Links use the first one.
+    pub hostnames: Vec<String>,
+    /// The networks that may open the dashboard. The default is all of them. Webhooks are accepted from any
+    /// address, so with an empty list the hostnames serve only those.
+    pub allow: Vec<Subnet>,
+}
+
+impl Default for DashboardConfig {
+    fn default() -> Self {
+        let allow = vec![Subnet::new(Ipv4Addr::UNSPECIFIED, 0), Subnet::new(Ipv6Addr::UNSPECIFIED, 0)];
+        Self { hostnames: Vec::new(), allow }
+    }
+}
+
+impl DashboardConfig {
+    /// Returns whether `host` is one of the hostnames.
+    pub fn has(&self, host: &str) -> bool {
+        self.hostnames.iter().any(|own| own.eq_ignore_ascii_case(host))
+    }
+
+    /// Returns whether `client` may open the dashboard at its hostnames.
+    pub fn allows(&self, client: IpAddr) -> bool {
+        !self.hostnames.is_empty() && self.allow.iter().any(|network| network.contains(client))
+    }
+
+    /// Returns the URL for links, without a trailing slash, unless nobody may open it.
+    pub fn url(&self) -> Option<String> {
+        self.hostnames.first().filter(|_| !self.allow.is_empty()).map(|host| format!("https://{host}"))
     }
 }
 

@@ -14,6 +14,8 @@ pub const WIREGUARD: u16 = 7947;
 pub const RELAY: u16 = 7946;
 /// TCP port that receives redirected connections for services scaled to zero.
 pub const WAKE: u16 = 4789;
+/// TCP port of the temporary listener of `gantry setup`.
+pub const SETUP: u16 = 9320;
 /// Loopback TCP port of `gantry dashboard`.
 pub const DASHBOARD: u16 = 9321;
 /// Loopback TCP port that receives the OpenID Connect redirect during `gantry login`.
@@ -24,7 +26,7 @@ pub const OIDC_REDIRECT: u16 = 9322;
 #[rustfmt::skip]
 pub const ALL: &[(u16, &str, &str, &str)] = &[
     (80, "TCP", "Internet", "HTTP ingress and ACME HTTP-01 challenges. Set with `http-ingress-listen`"),
-    (443, "TCP", "Internet", "HTTPS ingress and ACME TLS-ALPN-01 challenges. Set with `http-ingress-tls-listen`"),
+    (443, "TCP", "Internet", "HTTPS ingress, the dashboard's hostnames and ACME TLS-ALPN-01 challenges. Set with `http-ingress-tls-listen`"),
     (CLUSTER, "TCP", "Other nodes", "Cluster management and Raft, over mutual TLS. To change the port, pass `--listen-addr` to `swarm init` or `swarm join`"),
     (FORMATION, "TCP", "Other nodes", "Forming and joining a self-forming cluster. Open only with `cluster-secret-file`"),
     (VXLAN, "UDP", "Other nodes", "Overlay networks and the routing mesh (VXLAN, unencrypted). Set with `swarm init --data-path-port`"),
@@ -32,6 +34,7 @@ pub const ALL: &[(u16, &str, &str, &str)] = &[
     (WIREGUARD, "UDP", "Other nodes", "Encrypted overlay networks (WireGuard). After `swarm init --encrypt`, UDP 4789 and 7946 can stay closed"),
     (RELAY, "TCP", "Routing mesh", "HTTP requests that a reverse proxy relays to the node that runs the task. The requests travel inside the mesh tunnel, so this port needs no firewall rule"),
     (WAKE, "TCP", "Local redirects", "Holds incoming connections while a scaled-to-zero service starts its first task. Needs no firewall rule"),
+    (SETUP, "TCP", "Administrators", "Web dashboard with a self-signed certificate, for at most an hour after `gantry setup`. To change the port, pass `--port`"),
     (DASHBOARD, "TCP", "Loopback", "Web dashboard that `gantry dashboard` serves on the client machine. To change the port, pass `--port`"),
     (OIDC_REDIRECT, "TCP", "Loopback", "Receives the OpenID Connect redirect on the client machine during `gantry login`"),
 ];

@@ -44,6 +44,7 @@ pub mod rbac;
 pub mod resource;
 pub mod service;
 pub mod settings;
+pub mod setup;
 pub mod status;
 pub mod swarm;
 pub mod system;
@@ -109,6 +110,8 @@ pub enum Command {
     LiveMigrate(live_migrate::Arguments),
     /// Show the alerts, deployments, restarts, node losses and backups of the last 30 days
     Timeline(timeline::Arguments),
+    /// Serve the dashboard for an hour, to set up a new server from a browser
+    Setup(setup::Arguments),
     /// Open the dashboard in a browser
     Dashboard(dashboard::Arguments),
     /// Forward local ports to a service or an add-on
@@ -322,6 +325,7 @@ impl Command {
             Command::Doctor(arguments) => doctor::run(arguments, context).await,
             Command::Migrate(arguments) => migrate::run(arguments, context).await,
             Command::PortForward(arguments) => port_forward::run(arguments, context).await,
+            Command::Setup(arguments) => setup::run(arguments, context).await,
             Command::Dashboard(arguments) => dashboard::run(arguments, context).await,
             Command::Playground(arguments) => playground::run(arguments),
             Command::Completion(_) | Command::Manual(_) => {

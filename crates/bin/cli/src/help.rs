@@ -22,7 +22,7 @@ const GROUPS: &[(&str, &str)] = &[
     (
         "Cluster Commands",
         "cluster config fault ingress live-migrate maintenance node operation qos-class quota resource \
-         secret service swarm",
+         secret service setup swarm",
     ),
     ("Access Control Commands", "audit can-i group provider role socket team token user whoami"),
 ];

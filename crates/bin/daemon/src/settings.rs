@@ -288,15 +288,6 @@ pub struct Settings {
     /// Path to the HTTP ingress access log
     #[arg(long, value_name = "FILE")]
     pub http_ingress_access_log: Option<PathBuf>,
-    /// Contact email for the ACME account. Setting this flag enables automatic certificate issuance and
-    /// renewal
-    #[arg(long, value_name = "ADDRESS", value_parser = value::email)]
-    pub acme_email: Option<String>,
-    /// ACME directory URL. If the ACME server uses a private CA, add the CA certificate to the certificate
-    /// directory (see --certs-dir) [default: Let's Encrypt]
-    #[arg(long, value_name = "URL", value_parser = Redacted(value::https_url), hide_default_value = true)]
-    #[arg(default_value = "https://acme-v02.api.letsencrypt.org/directory")]
-    pub acme_server: String,
     #[command(flatten)]
     pub(crate) acme_dns: acme_dns::AcmeDnsSettings,
 

@@ -369,7 +369,8 @@ async fn serve_until_shutdown(
     if let Some(cri) = cri {
         tasks.spawn(boxed(cri.serve(stop.clone())));
     }
-    gantry_dashboard::listen(&daemon.dashboard, stop.clone()).await?;
+    let socket = daemon.monitor.http_ingress.dashboard_socket();
+    gantry_dashboard::listen(&daemon.dashboard, socket, stop.clone()).await?;
     if let Some(listener) = metrics {
         let served = axum::serve(listener, metrics::router(Arc::clone(&daemon.monitor)));
         let served = served.with_graceful_shutdown(stop.clone().cancelled_owned());
@@ -462,17 +463,13 @@ fn register_controllers(settings: &Settings, daemon: &Arc<Daemon>) {
     if settings.otlp_endpoint.is_some() {
         controllers.register(|_| UpdateSpans::default());
     }
-    let acme = settings.acme_email.clone().map(|email| {
-        Arc::new(Acme {
-            cluster: daemon.cluster.clone(),
-            server: settings.acme_server.clone(),
-            email,
-            is_http_off: settings.http_ingress_listen.is_none(),
-            http: Arc::new(daemon.puller.registries().http.clone()),
-            dns: settings.acme_dns.solver(),
-        })
+    let acme = Arc::new(Acme {
+        cluster: daemon.cluster.clone(),
+        is_http_off: settings.http_ingress_listen.is_none(),
+        http: Arc::new(daemon.puller.registries().http.clone()),
+        dns: settings.acme_dns.solver(),
     });
-    controllers.register(move |_| AcmeController::new(acme.clone()));
+    controllers.register(move |_| AcmeController::new(Arc::clone(&acme)));
 }
 
 /// Forwards cluster events to the node's event stream.

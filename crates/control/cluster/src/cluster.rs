@@ -185,6 +185,15 @@ impl Cluster {
         Ok(self.inside()?.agent().tracker().clone())
     }
 
+    /// Opens a stream to `service` on a manager other than this node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active cluster member, or reaches no manager.
+    pub async fn open_stream_to_manager(&self, service: &str) -> Result<crate::NodeStream> {
+        self.image_tracker()?.streams.open_to_manager(service).await
+    }
+
     /// Lets a node fetch the images of a one-off container from other nodes.
     ///
     /// # Errors

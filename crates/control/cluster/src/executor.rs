@@ -273,7 +273,7 @@ impl HttpIngressUpdate {
     /// Extracts the HTTP ingress configuration from an assignment.
     pub(crate) fn from_assignment(assignment: &Assignment) -> Self {
         let shared = &assignment.shared;
-        if shared.http_ingress.is_empty() {
+        if !shared.needs_router() {
             return Self::default();
         }
         let tasks = assignment.tasks.iter().filter(|task| task.desired_state <= TaskState::Running);

@@ -96,6 +96,7 @@ pub use gantry_model::store::{ManagerInfo, Recovery, RepairRequest, RestoreReque
 pub use gantry_planner::usage::Scope as UsageScope;
 pub use manager::events::ClusterEvent;
 pub use node::ClusterConfig;
+pub use node::address::outgoing as outgoing_address;
 pub use request::{AttachRequest, Attachment, RegistryAuthFrom, Rollback};
 
 /// Inter-node gRPC messages and services, generated from `proto/cluster.proto`.

@@ -16,9 +16,13 @@ use gantry_cluster::{Cluster, ErrorKind};
 use gantry_executor::certificates::{TlsHosts, certificates};
 use gantry_http_client::Config;
 use gantry_model::error::chain;
-use gantry_model::http_ingress::{ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL};
+use gantry_model::http_ingress::{
+    ACME_CONTACT_LABEL, ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL,
+};
+use gantry_model::ingress_config::AcmeConfig;
 use gantry_model::secret::{DataSpec, Secret};
-use gantry_planner::acme::{PlaceOrder, SERVER_LABEL, decide};
+use gantry_planner::acme::{PlaceOrder, decide};
+use gantry_planner::assignment::ingress_config;
 use gantry_planner::{Ids, State};
 use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRecord};
 use http_body_util::BodyExt;
@@ -94,14 +98,10 @@ fn store(operation: &'static str) -> impl FnOnce(gantry_cluster::Error) -> AcmeE
     move |source| AcmeError::Store { operation, source }
 }
 
-/// ACME client configuration.
+/// A node's part of the ACME client's configuration. The account is a cluster setting.
 pub struct Acme {
     /// The cluster that stores the account and certificates.
     pub cluster: Cluster,
-    /// The URL of the ACME server's directory.
-    pub server: String,
-    /// The contact address of the account.
-    pub email: String,
     /// Whether the ingress has no plain HTTP listener. Without that listener, `tls-alpn-01` is the only ACME
     /// challenge type that can succeed.
     pub is_http_off: bool,
@@ -158,21 +158,9 @@ impl Acme {
     }
 }
 
-/// Returns a node's ACME settings in the form in which the leader stores them. `server` is `None` if ACME is
-/// not configured.
-pub fn certificate_spec(server: Option<&str>, dns: Option<&DnsSolver>) -> Certificate {
-    let spec = |server: &str| Certificate { server: server.to_owned(), has_dns_provider: dns.is_some() };
-    server.map(spec).unwrap_or_default()
-}
-
-/// Returns the engine label, as `key=value`, that tells the leader which ACME server a node uses.
-pub fn server_label(server: &str) -> String {
-    format!("{SERVER_LABEL}={server}")
-}
-
 /// Maintains a [`Certificate`] resource and a valid certificate for each hostname that requires one.
 pub struct AcmeController {
-    acme: Option<Arc<Acme>>,
+    acme: Arc<Acme>,
     hosts: TlsHosts,
     /// The effect in progress. Orders run one at a time because they share the account, and a cleanup must
     /// not remove the record of a running order.
@@ -182,16 +170,15 @@ pub struct AcmeController {
 
 /// An effect of the [`AcmeController`].
 pub enum Effect {
-    /// Orders a certificate.
-    Order(PlaceOrder),
+    /// Orders a certificate with this account.
+    Order(PlaceOrder, AcmeConfig),
     /// Removes leftover challenge records and replaced certificates.
     CleanUp,
 }
 
 impl AcmeController {
-    /// Creates the controller for one leadership term. Without `acme`, it only records that the leader
-    /// cannot order certificates.
-    pub fn new(acme: Option<Arc<Acme>>) -> Self {
+    /// Creates the controller for one leadership term.
+    pub fn new(acme: Arc<Acme>) -> Self {
         Self { acme, hosts: TlsHosts::default(), orders: Tasks::default(), last_cleanup: None }
     }
 }
@@ -208,20 +195,26 @@ impl Controller for AcmeController {
     }
 
     fn plan(&mut self, state: &State, (is_busy, mut ids): (bool, Ids), now: Timestamp) -> Step<Effect> {
-        let spec = self.acme.as_ref().map(|acme| certificate_spec(Some(&acme.server), acme.dns.as_ref()));
-        let (hosts, spec) = (self.hosts.owners(state), spec.unwrap_or_default());
+        let account = ingress_config(state).unwrap_or_default().acme.clone();
+        let server = account.directory().unwrap_or_default().to_owned();
+        let spec = Certificate { server, has_dns_provider: self.acme.dns.is_some() };
+        let hosts = self.hosts.owners(state);
         let (changes, due) = decide(state, &hosts, &certificates(state), &spec, &mut ids, now);
-        let needs_cleanup = self.last_cleanup.is_none_or(|last| now.duration_since(last) >= CLEANUP_INTERVAL);
-        let effects =
-            needs_cleanup.then_some(Effect::CleanUp).into_iter().chain(due.into_iter().map(Effect::Order));
+        // The challenge records in a restored state belong to the cluster that was backed up.
+        let needs_cleanup = !state.is_recovering()
+            && self.last_cleanup.is_none_or(|last| now.duration_since(last) >= CLEANUP_INTERVAL);
+        let orders = due.into_iter().map(|order| Effect::Order(order, account.clone()));
+        let effects = needs_cleanup.then_some(Effect::CleanUp).into_iter().chain(orders);
         Step { changes, ..Step::polling(effects.take(usize::from(!is_busy)).collect(), now, POLL_INTERVAL) }
     }
 
     async fn apply(&mut self, _: &Term, effects: Vec<Effect>) -> gantry_cluster::Result<()> {
-        let Some(acme) = &self.acme else { return Ok(()) };
+        let acme = &self.acme;
         for effect in effects {
             match effect {
-                Effect::Order(order) => self.orders.spawn((), place(Arc::clone(acme), order)),
+                Effect::Order(order, account) => {
+                    self.orders.spawn((), place(Arc::clone(acme), account, order))
+                }
                 Effect::CleanUp => {
                     self.last_cleanup = Some(acme.cluster.now());
                     self.orders.spawn((), Arc::clone(acme).clean_up());
@@ -242,8 +235,10 @@ impl Controller for AcmeController {
 
 /// Orders a certificate from the ACME server. If the order fails, records the failure in the store, so that
 /// the retry backoff still applies after a leader change.
-async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
-    let order = || CertificateOrder { acme: &acme, host: &host, tries: failures, records: Vec::new() };
+async fn place(acme: Arc<Acme>, account: AcmeConfig, PlaceOrder { host, failures }: PlaceOrder) {
+    let (server, email) = (account.directory().unwrap_or_default(), &account.email);
+    let order =
+        || CertificateOrder { acme: &acme, server, email, host: &host, tries: failures, records: Vec::new() };
     let mut result = order().certificate().await;
     // A server may reject any nonce (RFC 8555, section 6.5), and the client gives up after three in a row.
     // That says nothing about the hostname, so it is no reason to back off.
@@ -259,6 +254,11 @@ async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
         status.record_failure(error.clone(), acme.cluster.now());
         true
     };
+    // After a change of the account, the failure says nothing about the next order.
+    let config = acme.cluster.known_state().and_then(|state| ingress_config(&state));
+    if config.is_some_and(|config| config.acme != account) {
+        return;
+    }
     // Retrying here blocks other orders, so an unwritable store cannot exhaust the server's rate limits.
     while acme
         .cluster
@@ -286,6 +286,9 @@ fn challenge_types(acme: &Acme, failures: u32) -> Vec<ChallengeType> {
 
 struct CertificateOrder<'d> {
     acme: &'d Acme,
+    /// The URL of the ACME server's directory.
+    server: &'d str,
+    email: &'d str,
     host: &'d str,
     tries: u32,
     /// The DNS records that this order may have created.
@@ -331,28 +334,40 @@ impl CertificateOrder<'_> {
         let http = || Box::new(AcmeTransport(Arc::clone(&self.acme.http)));
         let state = self.cluster().state().await.map_err(store("failed to read the ACME account"))?;
         let known = state.secret_named(ACCOUNT_SECRET);
-        let address = &self.acme.server;
+        let contact = format!("mailto:{}", self.email);
+        let labels = [(ACME_LABEL, self.server), (ACME_CONTACT_LABEL, self.email)];
+        let labels = BTreeMap::from(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
         if let Some(secret) = known {
-            let of_server = secret.spec.labels.get(ACME_LABEL) == Some(address);
+            let of_server = secret.spec.labels.get(ACME_LABEL) == labels.get(ACME_LABEL);
             let credentials = STANDARD.decode(&secret.spec.data).ok();
             let credentials: Option<AccountCredentials> =
                 credentials.and_then(|bytes| serde_json::from_slice(&bytes).ok());
             if let Some(credentials) = credentials.filter(|_| of_server) {
                 let account = Account::builder_with_http(http()).from_credentials(credentials).await;
-                return account.map_err(server("failed to restore the ACME account"));
+                let account = account.map_err(server("failed to restore the ACME account"))?;
+                if secret.spec.labels.get(ACME_CONTACT_LABEL) != labels.get(ACME_CONTACT_LABEL) {
+                    // The certificate matters more than the address, and the next order tries again.
+                    let spec = DataSpec { labels, ..secret.spec.clone() };
+                    match account.update_contacts(&[&contact]).await {
+                        Ok(()) => {
+                            drop(self.cluster().update_secret(ACCOUNT_SECRET, secret.version, spec).await)
+                        }
+                        Err(error) => tracing::warn!(%error, "failed to change the ACME account's contact"),
+                    }
+                }
+                return Ok(account);
             }
             self.forget_account().await?;
         }
-        let contact = format!("mailto:{}", self.acme.email);
         let new =
             NewAccount { contact: &[&contact], terms_of_service_agreed: true, only_return_existing: false };
-        let made = Account::builder_with_http(http()).create(&new, address.clone(), None).await;
+        let made = Account::builder_with_http(http()).create(&new, self.server.to_owned(), None).await;
         let (account, credentials) = made.map_err(server("failed to register an ACME account"))?;
         let data = serde_json::to_vec(&credentials)
             .map_err(|error| server("failed to serialize the ACME account")(error.into()))?;
         let spec = DataSpec {
             name: ACCOUNT_SECRET.to_owned(),
-            labels: BTreeMap::from([(ACME_LABEL.to_owned(), address.clone())]),
+            labels,
             data: DataSpec::encoded(&data),
             ..DataSpec::default()
         };
@@ -489,7 +504,7 @@ impl CertificateOrder<'_> {
 
     /// Stores a certificate as a secret and removes the previous one.
     async fn keep(&self, pem: &str) -> Result<(), AcmeError> {
-        let labels = [(CERTIFICATE_LABEL, self.host), (ACME_LABEL, &self.acme.server)];
+        let labels = [(CERTIFICATE_LABEL, self.host), (ACME_LABEL, self.server)];
         let spec = DataSpec {
             name: self.name("certificate"),
             labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),

@@ -39,8 +39,11 @@ pub fn certificates(state: &State) -> Vec<StoredCertificate> {
     certificates.filter_map(|secret| read(secret)).collect()
 }
 
-/// The hostnames for which services need certificates. Labels are reparsed only when they change, because
-/// parsing compiles regular expressions.
+/// Stands for the dashboard among the names of services, none of which has a space.
+const DASHBOARD: &str = "the dashboard";
+
+/// The hostnames for which services and the dashboard need certificates. Labels are reparsed only when they
+/// change, because parsing compiles regular expressions.
 #[derive(Debug, Default)]
 pub struct TlsHosts {
     services: Vec<HttpIngressService>,
@@ -58,18 +61,20 @@ impl TlsHosts {
         if services != self.services || config != self.config {
             let named = NamedMiddlewares::new(&config, services.iter());
             let hosts = services.iter().map(|it| (it.name.clone(), labels::read(it, &named).tls_hosts(it)));
-            self.by_service = hosts.collect();
+            self.by_service =
+                hosts.chain([(DASHBOARD.to_owned(), config.dashboard.hostnames.clone())]).collect();
             (self.services, self.config) = (services, config);
         }
         &self.by_service
     }
 
-    /// Returns the hostnames of all services, each with the owner of one of its services.
+    /// Returns all hostnames, each with the owner of one of its services, if any.
     pub fn owners(&mut self, state: &State) -> BTreeMap<String, String> {
         let mut owners = BTreeMap::new();
         for (name, hosts) in self.by_service(state) {
-            let Some(service) = state.service_named(name) else { continue };
-            owners.extend(hosts.iter().map(|host| (host.clone(), service.spec.task_template.owner.clone())));
+            let owner =
+                state.service_named(name).map(|it| it.spec.task_template.owner.clone()).unwrap_or_default();
+            owners.extend(hosts.iter().map(|host| (host.clone(), owner.clone())));
         }
         owners
     }

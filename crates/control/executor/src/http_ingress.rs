@@ -1,12 +1,14 @@
 //! Converts the HTTP ingress configuration from the managers into the local reverse proxy's desired state.
 
-use gantry_cluster::HttpIngressUpdate;
+use gantry_cluster::{HttpIngressUpdate, NodeStream};
 use gantry_model::http_ingress::{CHALLENGE_HOST_LABEL, CHALLENGE_LABEL};
 use gantry_model::overlay::{IpFamily, OverlayState, Transport};
 use gantry_model::secret::{Config, DataSpec};
 use gantry_router::http_ingress::{DesiredRouterState, HttpIngress};
 use gantry_router::protocol::{Challenge, NodeConfig};
+use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::net::UnixStream;
 
 /// Updates the services, their configuration, certificates and ACME challenges.
 pub fn learn(ingress: &HttpIngress, update: HttpIngressUpdate) {
@@ -46,6 +48,15 @@ pub fn set_location(wanted: &mut DesiredRouterState, overlay: &OverlayState) {
     wanted.place = NodeConfig {
         node: overlay.node_id.clone(),
         others: others.iter().map(|node| (node.id.clone(), node.gateway(IpFamily::V4))).collect(),
-        access_log: None,
+        ..NodeConfig::default()
     };
+}
+
+/// Passes a connection from another node's reverse proxy to this node's dashboard.
+pub async fn pass_to_dashboard(socket: PathBuf, mut stream: NodeStream) {
+    let passed =
+        async { tokio::io::copy_bidirectional(&mut stream, &mut UnixStream::connect(socket).await?).await };
+    if let Err(error) = passed.await {
+        tracing::debug!(%error, "relayed dashboard connection failed");
+    }
 }

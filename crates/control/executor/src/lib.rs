@@ -341,6 +341,8 @@ impl Executor for NodeExecutor {
             gantry_task::spawn(self.standbys.clone().serve(stream));
         } else if stream.service() == peers::STREAM_SERVICE {
             self.puller.serve(stream);
+        } else if stream.service() == gantry_router::protocol::DASHBOARD_STREAM {
+            gantry_task::spawn(http_ingress::pass_to_dashboard(self.http_ingress.dashboard_socket(), stream));
         }
     }
 

@@ -13,6 +13,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -79,16 +80,34 @@ impl Tls {
     /// Fails if a file is unreadable or malformed, or the key is unsupported or does not match the
     /// certificate.
     pub fn open(certificate: &Path, key: &Path) -> Result<Tls, TlsError> {
-        let provider = gantry_http_client::tls::provider();
         let files = Files { certificate: certificate.to_owned(), key: key.to_owned() };
         let loaded = LoadedCertificate { stamps: files.stamps()?, key: files.load()? };
-        let mut config = ServerConfig::builder_with_provider(provider)
+        Self::new(Arc::new(ReloadingResolver { files, loaded: Mutex::new(loaded) }))
+    }
+
+    /// Serves the certificates that `resolver` selects.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cryptography provider supports no secure version of TLS.
+    pub fn new(resolver: Arc<dyn ResolvesServerCert>) -> Result<Tls, TlsError> {
+        let mut config = ServerConfig::builder_with_provider(gantry_http_client::tls::provider())
             .with_safe_default_protocol_versions()
             .map_err(TlsError::Setup)?
             .with_no_client_auth()
-            .with_cert_resolver(Arc::new(ReloadingResolver { files, loaded: Mutex::new(loaded) }));
+            .with_cert_resolver(resolver);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Tls { config: Arc::new(config) })
+    }
+
+    /// Performs the server's side of a handshake.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the handshake does, or takes more than ten seconds.
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(Arc::clone(&self.config)).accept(stream))
+            .await?
     }
 
     /// Wraps `listener` so that it yields connections after their TLS handshake.
@@ -99,8 +118,7 @@ impl Tls {
     pub fn listen(&self, listener: TcpListener) -> io::Result<TlsListener> {
         let address = listener.local_addr()?;
         let (done, incoming) = mpsc::channel(16);
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.config));
-        let task = gantry_task::spawn(accept_handshakes(listener, acceptor, done)).abort_handle();
+        let task = gantry_task::spawn(accept_handshakes(listener, self.clone(), done)).abort_handle();
         Ok(TlsListener { incoming, address, task })
     }
 }
@@ -206,7 +224,7 @@ impl axum::serve::Listener for TlsListener {
 
 async fn accept_handshakes(
     listener: TcpListener,
-    acceptor: TlsAcceptor,
+    tls: Tls,
     done: mpsc::Sender<(TlsStream<TcpStream>, SocketAddr)>,
 ) {
     let mut under_way = JoinSet::new();
@@ -230,12 +248,11 @@ async fn accept_handshakes(
             tracing::debug!(%peer, %error, "registry connection closed before the TLS handshake");
             continue;
         }
-        let (acceptor, done) = (acceptor.clone(), done.clone());
+        let (tls, done) = (tls.clone(), done.clone());
         under_way.spawn(async move {
-            match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-                Ok(Ok(stream)) => drop(done.send((stream, peer)).await),
-                Ok(Err(error)) => tracing::debug!(%peer, %error, "TLS handshake failed"),
-                Err(_) => tracing::debug!(%peer, "TLS handshake timed out"),
+            match tls.accept(stream).await {
+                Ok(stream) => drop(done.send((stream, peer)).await),
+                Err(error) => tracing::debug!(%peer, %error, "TLS handshake failed"),
             }
         });
     }

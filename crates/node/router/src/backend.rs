@@ -442,7 +442,7 @@ mod tests {
         NodeConfig {
             node: id(NodeId::parse, "n1"),
             others: [(id(NodeId::parse, "n2"), relay)].into(),
-            access_log: None,
+            ..NodeConfig::default()
         }
     }
 

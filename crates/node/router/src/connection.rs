@@ -112,7 +112,7 @@ async fn serve(worker: Rc<Worker>, mut stream: TcpStream, mut client: Client) ->
             let is_http2 = timeout(HEADER_READ_TIMEOUT, speaks_http2(&stream)).await??;
             serve_http(worker, WriteTimeout::new(stream), client, is_http2).await
         }
-        EntryPoint::Secure if worker.shared.table().has_tcp() => {
+        EntryPoint::Secure if worker.shared.table().routes_by_sni() => {
             Box::pin(sni::serve(worker, stream, client)).await
         }
         EntryPoint::Secure => {

@@ -5,7 +5,7 @@ use crate::labels::NamedMiddlewares;
 use crate::middleware::Middleware;
 use crate::protocol::EntryPoint;
 use crate::rate::client_key;
-use gantry_model::ingress_config::{EntryPointConfig, HttpsRedirect};
+use gantry_model::ingress_config::{DashboardConfig, EntryPointConfig, HttpsRedirect};
 use gantry_model::subnet::Subnet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,6 +15,8 @@ use std::sync::Arc;
 pub struct Defaults {
     /// Whether every HTTP request is redirected.
     pub https_redirect: HttpsRedirect,
+    /// The hostnames that belong to the dashboard, whatever the routes say.
+    pub dashboard: DashboardConfig,
     http: EntryPointConfig,
     https: EntryPointConfig,
     http_middlewares: Vec<Arc<Middleware>>,
@@ -32,6 +34,7 @@ impl Defaults {
             http_middlewares.iter().chain(https_middlewares.iter().filter(is_new)).cloned().collect();
         Self {
             https_redirect: config.https_redirect,
+            dashboard: config.dashboard.clone(),
             http: config.http.clone(),
             https: config.https.clone(),
             http_middlewares,

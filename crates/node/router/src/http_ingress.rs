@@ -122,12 +122,15 @@ struct State {
 }
 
 impl DesiredRouterState {
-    /// Returns whether any service has routes, gets requests through other nodes, or scales up from zero on
-    /// demand.
+    /// Returns whether the HTTP and HTTPS entry points have anything to serve.
+    fn has_routes(&self) -> bool {
+        !self.config.dashboard.hostnames.is_empty() || self.services.values().any(|it| it.has_routes())
+    }
+
+    /// Returns whether there are routes, or a service gets requests through other nodes or scales up from
+    /// zero on demand.
     fn needs_router(&self) -> bool {
-        self.services
-            .values()
-            .any(|service| service.has_routes() || !service.relayed_ports.is_empty() || service.wakes)
+        self.has_routes() || self.services.values().any(|it| !it.relayed_ports.is_empty() || it.wakes)
     }
 }
 
@@ -153,6 +156,11 @@ impl HttpIngress {
     /// Returns the configured HTTP and HTTPS listen addresses.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> + use<> {
         self.listeners().into_iter().flatten()
+    }
+
+    /// Returns the path of [`NodeConfig::dashboard_socket`].
+    pub fn dashboard_socket(&self) -> PathBuf {
+        self.config.dir.join("dashboard.sock")
     }
 
     /// Returns the reverse proxy's process ID, or `None` if it is not running.
@@ -200,6 +208,7 @@ impl HttpIngress {
         let mut state = self.state.lock();
         let mut wanted = self.wanted.lock().clone();
         wanted.place.access_log.clone_from(&self.config.access_log);
+        wanted.place.dashboard_socket = self.dashboard_socket();
         if !wanted.is_known {
             return Ok(());
         }
@@ -282,9 +291,7 @@ impl HttpIngress {
 
     /// Returns the required entry points and their listen addresses.
     fn entry_points(&self, wanted: &DesiredRouterState) -> BTreeMap<EntryPoint, SocketAddr> {
-        let services = || wanted.services.values();
-        let has_routes = services().any(|service| service.has_routes());
-        let wakes = services().any(|service| service.wakes);
+        let (has_routes, wakes) = (wanted.has_routes(), wanted.services.values().any(|it| it.wakes));
         let is_needed = |address: &SocketAddr| has_routes && !wanted.yields(address.port());
         let all = [
             (EntryPoint::Plain, self.config.plain.filter(is_needed)),

@@ -74,5 +74,6 @@ mod worker_threads;
 mod tests;
 
 pub use http_ingress::{HttpIngress, HttpIngressConfig};
+pub use rate::client_key;
 pub use server::main;
-pub use tls::{CertificateError, check as check_certificate};
+pub use tls::{CertificateError, Certificates, check as check_certificate};

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 /// The name and version that identify the reverse proxy process. Increment the version suffix whenever the
 /// protocol or behavior changes. Never change [`Request::Sockets`] or its reply, because an upgraded daemon
 /// sends that request to the old proxy.
-pub const IDENTITY: Identity = Identity { name: "router", version: concat!(env!("CARGO_PKG_VERSION"), "-6") };
+pub const IDENTITY: Identity = Identity { name: "router", version: concat!(env!("CARGO_PKG_VERSION"), "-7") };
 
 /// A request from the daemon to the reverse proxy.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -105,6 +105,8 @@ pub struct NodeConfig {
     pub others: BTreeMap<NodeId, IpAddr>,
     /// Path of the access log, or `None` to disable it.
     pub access_log: Option<PathBuf>,
+    /// The daemon's socket for connections to the dashboard. Each starts with a PROXY protocol header.
+    pub dashboard_socket: PathBuf,
 }
 
 /// A reply from the reverse proxy.
@@ -161,3 +163,6 @@ pub const LATENCY_BUCKETS: usize = LATENCY_BOUNDS.len() + 1;
 /// The TCP port for connections relayed between nodes. Docker already reserves this port for its gossip
 /// protocol, so using it does not conflict with the ports that services publish.
 pub const RELAY_PORT: u16 = gantry_model::ports::RELAY;
+
+/// The name of the streams in which a worker relays connections to its dashboard socket to a manager.
+pub const DASHBOARD_STREAM: &str = "dashboard";

@@ -130,6 +130,17 @@ impl ProxyRequest {
         if redirect != HttpsRedirect::Off && self.client.entry_point == EntryPoint::Plain {
             return Err(redirect_to_https(&head, &host, redirect == HttpsRedirect::Permanent));
         }
+        if table.defaults.dashboard.has(&host) {
+            return Err(match self.client.entry_point {
+                EntryPoint::Plain => redirect_to_https(&head, &host, false),
+                // A browser may reuse a connection with a wildcard certificate. This status makes it open
+                // another one (RFC 9113, section 9.1.2).
+                _ => LocalResponse::new(
+                    StatusCode::MISDIRECTED_REQUEST,
+                    &format!("the dashboard needs its own TLS connection, with the server name {host}"),
+                ),
+            });
+        }
         let wanted = self.find(table, &head, &host)?;
         if let Some(reason) = wanted.closed() {
             tracing::debug!(host, reason, "rejected a request for a disabled route");

@@ -11,6 +11,7 @@ use gantry_model::id::ServiceId;
 use gantry_model::ingress_config::{HttpsRedirect, IngressConfig};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The configuration received from the daemon.
@@ -73,9 +74,9 @@ impl RouterState {
         }
     }
 
-    /// Returns whether there are no services.
+    /// Returns whether there is nothing to serve.
     pub fn is_empty(&self) -> bool {
-        self.services.is_empty()
+        self.services.is_empty() && self.config.dashboard.hostnames.is_empty()
     }
 }
 
@@ -100,6 +101,8 @@ pub struct Table {
     by_port: HashMap<u16, (Arc<Service>, u16)>,
     /// The cluster-wide defaults.
     pub defaults: Arc<Defaults>,
+    /// The daemon's socket for connections to the dashboard.
+    pub dashboard_socket: PathBuf,
     /// All services, including those without routes.
     pub services: BTreeMap<ServiceId, Arc<Service>>,
     /// Pending ACME challenges.
@@ -149,6 +152,7 @@ impl Table {
         let mut table = Self {
             challenges: known.challenges.clone(),
             is_locked: known.is_locked,
+            dashboard_socket: known.place.dashboard_socket.clone(),
             defaults: Arc::clone(&known.defaults),
             ..Self::default()
         };
@@ -267,10 +271,10 @@ impl Table {
         by_vip.or_else(|| self.by_port.get(&wanted.port()).cloned())
     }
 
-    /// Returns whether any TCP routes exist. If so, the proxy must read each TLS connection's server name
-    /// (SNI) to choose between a TCP route and HTTPS.
-    pub fn has_tcp(&self) -> bool {
-        !self.tcp.is_empty()
+    /// Returns whether the proxy must read each TLS connection's server name (SNI) to choose between a TCP
+    /// route, the dashboard and HTTPS.
+    pub fn routes_by_sni(&self) -> bool {
+        !self.tcp.is_empty() || !self.defaults.dashboard.hostnames.is_empty()
     }
 }
 

@@ -499,7 +499,7 @@ fn containers_of_other_nodes_are_reached_through_their_routers() {
     let place = |node: &str, others: &[(&str, [u8; 4])]| NodeConfig {
         node: id(NodeId::parse, node),
         others: others.iter().map(|(node, ip)| (id(NodeId::parse, node), IpAddr::from(*ip))).collect(),
-        access_log: None,
+        ..NodeConfig::default()
     };
     let update = |place| Update { services: vec![wanted.clone()], place: Some(place), ..Update::default() };
     here.shared.follow(update(place("n1", &[("n2", [127, 0, 0, 21])])));

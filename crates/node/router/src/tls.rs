@@ -16,7 +16,7 @@ use std::sync::Arc;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Error};
 
 /// The ALPN protocol for ACME TLS-ALPN-01 challenges (RFC 8737).
-const ACME_ALPN: &[u8] = b"acme-tls/1";
+pub const ACME_ALPN: &[u8] = b"acme-tls/1";
 
 /// An error in a PEM bundle that should contain a certificate chain and a private key.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +67,11 @@ impl Certificates {
         let own =
             own.map_err(|error| tracing::error!(%error, "failed to generate a self-signed certificate")).ok();
         Self { own, ..Self::default() }
+    }
+
+    /// Returns the fallback certificate, if there is one.
+    pub fn fallback(&self) -> Option<&CertificateDer<'static>> {
+        self.own.as_ref()?.cert.first()
     }
 
     /// Replaces all certificates. Invalid ones are logged and skipped.

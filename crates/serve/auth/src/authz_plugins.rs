@@ -74,6 +74,7 @@ async fn guarded(authorizer: &Authorizer, request: Request, next: Next) -> Resul
     let (head, mut body) = request.into_parts();
     let mut question = AuthzRequest::from_parts(&head);
     let has_credentials = has_credentials(head.uri.path());
+    let shows_response = !has_credentials && !returns_passwords(head.uri.path());
     if !takes_archive(&head.method, head.uri.path()) && !has_credentials {
         let whole = read(body).await?;
         question.request_body = STANDARD.encode(&whole);
@@ -97,9 +98,7 @@ async fn guarded(authorizer: &Authorizer, request: Request, next: Next) -> Resul
     question.response_headers = shown(&head.headers);
     let is_json = head.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == JSON);
     // Streaming responses cannot be buffered.
-    if is_json
-        && !has_credentials
-        && body.size_hint().exact().is_some_and(|size| size <= MAX_BODY_SIZE as u64)
+    if is_json && shows_response && body.size_hint().exact().is_some_and(|size| size <= MAX_BODY_SIZE as u64)
     {
         let whole = read(body).await?;
         question.response_body = STANDARD.encode(&whole);
@@ -121,8 +120,13 @@ fn has_credentials(path: &str) -> bool {
             | ["gantry", "users" | "tokens" | "invitations"]
             | ["gantry", "users", _, "password" | "totp", ..]
             | ["gantry", "addons", _, "url"]
-            | ["gantry", "dashboard", "link"]
+            | ["gantry", "dashboard", "link" | "setup"]
     )
+}
+
+/// Returns whether an endpoint's response has generated passwords, although plugins need its request.
+fn returns_passwords(path: &str) -> bool {
+    matches!(Vec::from_iter(path.split('/'))[..], ["", "gantry", "applications", _, "deploy"])
 }
 
 /// Returns whether an endpoint's body is an archive. This depends only on the route, never on a
@@ -240,6 +244,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn plugins_see_a_deployment_but_not_its_passwords() {
+        let path = "/gantry/applications/shop/deploy";
+        assert!(returns_passwords(path) && !has_credentials(path));
+    }
+
+    #[test]
     fn store_backups_and_checkpoints_are_streamed() {
         assert!(takes_archive(&Method::POST, "/gantry/store/restore"));
         assert!(takes_archive(&Method::PUT, "/gantry/moves/abc"));
@@ -255,6 +265,7 @@ mod tests {
             "users/a/totp/disable",
             "addons/a/url",
             "dashboard/link",
+            "dashboard/setup",
         ] {
             assert!(has_credentials(&format!("/gantry/{path}")), "{path}");
         }

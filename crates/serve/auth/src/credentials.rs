@@ -257,7 +257,11 @@ pub fn digest(text: &str) -> String {
 }
 
 /// Returns a new ID, and a secret of the form `ID_SECRET`.
-pub(crate) fn id_and_secret() -> Result<(String, String), ApiError> {
+///
+/// # Errors
+///
+/// Returns 500 if no random bytes are available.
+pub fn id_and_secret() -> Result<(String, String), ApiError> {
     let id = data_encoding::HEXLOWER.encode(&random::<6>()?);
     let secret = format!("{id}_{}", BASE64.encode(random::<32>()?));
     Ok((id, secret))

@@ -109,7 +109,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("DELETE /networks/{id}", On(Delete, ResourceParam::Network)),
     ("POST /networks/{id}/connect /networks/{id}/disconnect", Any(Update, Kind::Container)),
     // These also cover jobs, so the handlers determine which kind applies.
-    ("GET /services /tasks /gantry/hosts", Nothing),
+    ("GET /services /tasks /gantry/hosts /gantry/ingress/dashboard", Nothing),
     ("POST /services/create /services/{id}/update", Handler),
     ("GET /services/{id}", On(Read, ResourceParam::Service)),
     ("GET /services/{id}/logs", On(Logs, ResourceParam::Service)),
@@ -253,6 +253,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/dashboard/connect", Nothing),
     // Internal endpoint that managers call on each other.
     ("POST /gantry/dashboard/end", Everything),
+    ("* /gantry/dashboard/setup", Everything),
     ("* /containers/{id}/checkpoints /containers/{id}/checkpoints/{name}", Nothing),
     ("GET /gantry/audit", All(Read, Kind::Audit)),
     ("GET /gantry/invitations", All(Read, Kind::Rights)),

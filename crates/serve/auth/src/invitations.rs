@@ -70,20 +70,47 @@ pub async fn accept(
             "this invitation was already used, has expired or was revoked. Ask for a new one",
         ));
     };
-    let record =
-        Record::from(User { name: user.clone(), grants: invitation.grants.clone(), ..User::default() });
-    gantry_rbac::edit::check(&record).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    check_name_is_free(&policy, &user)?;
     audit_event.is_of("", &format!("invitation {}", invitation.name));
-    audit_event.is_about(Verb::Create.as_str(), User::NOUN, &user);
+    let user = User { name: user, grants: invitation.grants.clone(), ..User::default() };
+    let steps = vec![Step::Remove(Invitation::key(&invitation.name))];
+    create_user(authorizer, audit_event, user, password, steps).await
+}
+
+/// Creates the first user, as an administrator, and opens a session. The caller has checked the token.
+///
+/// # Errors
+///
+/// Returns 403 if the cluster has users. Also fails for an invalid or taken name or an invalid password.
+pub async fn accept_first(
+    authorizer: &Authorizer,
+    audit_event: &AuditEvent,
+    AcceptedInvitation { user, password, .. }: AcceptedInvitation,
+) -> Result<IssuedToken, ApiError> {
+    audit_event.is_of("", "setup link");
+    authorizer.node.cluster.state().await?;
+    if crate::has_users(authorizer) {
+        return Err(ApiError::forbidden("the cluster has an administrator by now. Log in instead"));
+    }
+    let grant = "administrator".parse().map_err(|error| ApiError::internal(format!("{error}")))?;
+    let user = User { name: user, grants: vec![grant], ..User::default() };
+    create_user(authorizer, audit_event, user, password, Vec::new()).await
+}
+
+async fn create_user(
+    authorizer: &Authorizer,
+    audit_event: &AuditEvent,
+    user: User,
+    password: String,
+    mut steps: Vec<Step>,
+) -> Result<IssuedToken, ApiError> {
+    let (name, record) = (user.name.clone(), Record::from(user));
+    gantry_rbac::edit::check(&record).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    check_name_is_free(&*crate::policy(authorizer)?, &name)?;
+    audit_event.is_about(Verb::Create.as_str(), User::NOUN, &name);
     audit_event.has_result(&record.summary());
-    let steps = vec![
-        Step::Remove(Invitation::key(&invitation.name)),
-        Step::Create(record),
-        Step::Create(credentials::password(&user, password).await?.into()),
-    ];
+    steps.extend([Step::Create(record), Step::Create(credentials::password(&name, password).await?.into())]);
     audit_event.begin()?;
-    credentials::open_session(authorizer, audit_event, &user, steps).await
+    credentials::open_session(authorizer, audit_event, &name, steps).await
 }
 
 /// Refuses a name that looks like another user's, or that would give the grants to an account of this node.

@@ -73,7 +73,7 @@ impl Access {
         let path = data_root.join("dashboard.key");
         let failed = |operation| {
             let path = path.clone();
-            move |source| DashboardError::Key { operation, path, source }
+            move |source| DashboardError::File { operation, path, source }
         };
         let secret = match std::fs::read(&path) {
             Ok(secret) if secret.len() == 32 => secret,

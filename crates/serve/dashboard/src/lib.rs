@@ -14,8 +14,12 @@
 //! - `/follow/NODE/…` (`api`): streaming API responses over a WebSocket, because browsers limit the number of
 //!   HTTP connections.
 //!
-//! The dashboard listens on TCP only if an address is configured. Otherwise `gantry dashboard` listens on the
-//! user's machine and tunnels connections through the API socket.
+//! Nothing is exposed by default. Connections arrive in four ways:
+//!
+//! - `gantry dashboard` listens on the user's machine, and tunnels them through the API.
+//! - The reverse proxies pass on those to the dashboard's hostnames (`hostname`).
+//! - `gantry setup` opens a temporary listener ([`setup`]).
+//! - The daemon's settings can name a permanent one.
 //!
 //! # Examples
 //!
@@ -28,8 +32,10 @@ mod access;
 mod api;
 mod assets;
 mod deploy;
+mod hostname;
 mod live;
 mod session;
+pub mod setup;
 mod signed_token;
 
 pub use access::Access;
@@ -43,21 +49,22 @@ use axum::extract::{Path, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, delete, get, post};
+use axum::serve::Listener;
 use axum::{Extension, Router};
 use gantry_http_server::{ApiError, Reply};
+use gantry_rbac::{Kind, Operation, Verb};
 use gantry_registry::tls::TlsError;
 use gantry_registry::{Tls, Users};
+use gantry_router::client_key;
+use gantry_router::connection_limit::ConnectionLimiter;
 use http::{HeaderValue, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// The timeout for reading request headers.
@@ -74,6 +81,8 @@ pub enum AccessMode {
     Loopback,
     /// HTTPS, possibly from other machines.
     Address,
+    /// HTTPS to one of the hostnames in the ingress configuration.
+    Hostname,
 }
 
 /// The dashboard of one node.
@@ -92,6 +101,8 @@ pub struct Dashboard {
     pub authorizer: Arc<gantry_auth::Authorizer>,
     /// Login links and sessions.
     pub access: Access,
+    /// The temporary listener.
+    pub setup: setup::Setup,
 }
 
 /// The state shared by all route handlers: the dashboard, and how browsers connect to it.
@@ -123,9 +134,10 @@ pub fn router(dashboard: Arc<Dashboard>, way: AccessMode) -> Router {
         .route("/session/providers/{name}", post(session::begin))
         .merge(protected)
         .route_layer(middleware::from_fn_with_state(site.clone(), audit_request))
+        .fallback(page)
+        .layer(middleware::from_fn_with_state(site.clone(), hostname::restrict))
         // Webhooks come from other sites, and carry a signature instead of a session.
         .route("/webhooks/{name}", post(webhook))
-        .fallback(page)
         .layer(middleware::from_fn(headers))
         .with_state(site)
 }
@@ -163,6 +175,11 @@ async fn guard(
 ) -> Response {
     match site.dashboard.access.allow(&site.dashboard, audit_event.clone(), request.headers()).await {
         Ok(session) => {
+            let may_change_settings =
+                || session.principal.may(&Operation::on_all(Verb::Update, Kind::Setting));
+            if site.way == AccessMode::Hostname && may_change_settings() {
+                site.dashboard.setup.close().await;
+            }
             request.extensions_mut().insert(session);
             next.run(request).await
         }
@@ -224,27 +241,41 @@ where
     }
 }
 
-/// Accepts and serves connections, with limits that keep one peer from starving other peers or the API.
-async fn accept<L>(mut listener: L, router: Router, stop: CancellationToken)
+async fn serve_tls<C>(router: Router, tls: &Tls, connection: C)
 where
-    L: axum::serve::Listener<Addr = SocketAddr>,
+    C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let all = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let mut peers: HashMap<IpAddr, Arc<Semaphore>> = HashMap::new();
-    while let Some((connection, address)) = stop.run_until_cancelled(listener.accept()).await {
-        let peer = address.ip();
-        peers.retain(|_, own| own.available_permits() < MAX_CONNECTIONS_PER_ADDRESS);
-        let own = peers.entry(peer).or_insert_with(|| Arc::new(Semaphore::new(MAX_CONNECTIONS_PER_ADDRESS)));
-        let places = (Arc::clone(own).try_acquire_owned(), Arc::clone(&all).try_acquire_owned());
-        let (Ok(own), Ok(place)) = places else {
+    match tls.accept(connection).await {
+        Ok(connection) => serve(router, connection).await,
+        Err(error) => tracing::debug!(%error, "TLS handshake with the dashboard failed"),
+    }
+}
+
+/// Returns limits that keep one peer from starving other peers or the API.
+fn limiter() -> Arc<ConnectionLimiter> {
+    ConnectionLimiter::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS)
+}
+
+/// Accepts and serves connections until `stop` is canceled, which also closes them.
+async fn accept(mut listener: TcpListener, tls: Option<Tls>, router: Router, stop: CancellationToken) {
+    let limiter = limiter();
+    while let Some((connection, address)) = stop.run_until_cancelled(Listener::accept(&mut listener)).await {
+        let peer = address.ip().to_canonical();
+        let Some(permit) = limiter.try_acquire(Some(client_key(peer))) else {
             tracing::debug!(%peer, "too many dashboard connections");
             continue;
         };
         let router = router.clone().layer(Extension(Source::Address(peer)));
-        gantry_task::spawn(async move {
-            serve(router, connection).await;
-            drop((own, place));
-        });
+        let tls = tls.clone();
+        gantry_task::spawn(stop.clone().run_until_cancelled_owned(async move {
+            // This fails only if the connection has closed, which the next step notices too.
+            drop(connection.set_nodelay(true));
+            match tls {
+                Some(tls) => serve_tls(router, &tls, connection).await,
+                None => serve(router, connection).await,
+            }
+            drop(permit);
+        }));
     }
 }
 
@@ -270,12 +301,12 @@ pub enum DashboardError {
     /// The htpasswd file could not be read.
     #[error("failed to read the dashboard's users")]
     Users(#[from] gantry_registry::access::HtpasswdError),
-    /// The node's signing key could not be read or created.
+    /// The node's signing key or the socket could not be read or created.
     #[error("{operation} {}", path.display())]
-    Key {
+    File {
         /// The start of the error message, which names the failed operation.
         operation: &'static str,
-        /// The path of the key file.
+        /// The path of the file.
         path: PathBuf,
         /// The underlying I/O error.
         #[source]
@@ -292,28 +323,26 @@ pub enum DashboardError {
     },
 }
 
-/// Starts serving on the configured address, if any, until `stop` is canceled.
+/// Starts serving the reverse proxy's `socket` and the configured address, if any, until `stop` is canceled.
 ///
 /// # Errors
 ///
-/// Fails if the address cannot be bound or the TLS certificate cannot be loaded.
-pub async fn listen(dashboard: &Arc<Dashboard>, stop: CancellationToken) -> Result<(), DashboardError> {
+/// Fails if either cannot be bound or the TLS certificate cannot be loaded.
+pub async fn listen(
+    dashboard: &Arc<Dashboard>,
+    socket: PathBuf,
+    stop: CancellationToken,
+) -> Result<(), DashboardError> {
+    hostname::listen(dashboard, socket, stop.clone())?;
     let settings = &dashboard.settings;
     let Some(address) = settings.listen else { return Ok(()) };
-    let failed = |source| DashboardError::Address { address, source };
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
-    match (&settings.tls_cert, &settings.tls_key) {
-        (Some(certificate), Some(key)) => {
-            let listener = Tls::open(certificate, key)?.listen(listener).map_err(failed)?;
-            gantry_task::spawn(accept(listener, router(Arc::clone(dashboard), AccessMode::Address), stop));
-        }
-        // Configuration validation allows plain HTTP only on loopback addresses.
-        _ => drop(gantry_task::spawn(accept(
-            listener,
-            router(Arc::clone(dashboard), AccessMode::Loopback),
-            stop,
-        ))),
-    }
+    let listener =
+        TcpListener::bind(address).await.map_err(|source| DashboardError::Address { address, source })?;
+    let files = settings.tls_cert.as_ref().zip(settings.tls_key.as_ref());
+    let tls = files.map(|(certificate, key)| Tls::open(certificate, key)).transpose()?;
+    // Configuration validation allows plain HTTP only on loopback addresses.
+    let way = if tls.is_some() { AccessMode::Address } else { AccessMode::Loopback };
+    gantry_task::spawn(accept(listener, tls, router(Arc::clone(dashboard), way), stop));
     tracing::info!(%address, "dashboard is ready");
     Ok(())
 }
@@ -326,6 +355,7 @@ fn users(settings: &DashboardSettings) -> Result<Option<Users>, DashboardError> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::SocketAddr;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpSocket, TcpStream};
 
@@ -351,7 +381,7 @@ mod tests {
         let router = Router::new().route("/", get(async || "here"));
         let stop = CancellationToken::new();
         let _end = stop.clone().drop_guard();
-        tokio::spawn(accept(listener, router, stop));
+        tokio::spawn(accept(listener, None, router, stop));
         let mut greedy = Vec::new();
         for _ in 0..MAX_CONNECTIONS_PER_ADDRESS {
             let mut connection = connect("127.0.0.2:0", address).await;

@@ -1,11 +1,11 @@
 //! `/session`: logging in and out.
 
 use crate::access::Session;
-use crate::{AccessMode, Site, api};
+use crate::{AccessMode, Site, api, setup};
 use axum::Extension;
 use axum::extract::{Path, State};
+use gantry_auth::AuditEvent;
 use gantry_auth::providers::{self, LoginCallback};
-use gantry_auth::{AuditEvent, invitations};
 use gantry_http_server::body::SmallJson;
 use gantry_http_server::{Reply, stream};
 use gantry_rbac::Identity;
@@ -46,7 +46,7 @@ pub async fn enter(
         }
         LoginRequest { invitation: Some(token), login: Login { user, password, .. }, .. } => {
             let accepted = AcceptedInvitation { token, user, password };
-            invitations::accept(&dashboard.authorizer, &audit_event, accepted).await?.token
+            setup::accept_invitation(dashboard, &audit_event, accepted).await?.token
         }
         LoginRequest { token, login, .. } if token.is_empty() => {
             access.enter_with_password(dashboard, &audit_event, &login).await?
@@ -65,7 +65,7 @@ pub async fn list(State(site): State<Site>) -> Reply {
 /// current host.
 pub async fn begin(State(site): State<Site>, Path(name): Path<String>, headers: HeaderMap) -> Reply {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let scheme = if site.way == AccessMode::Address { "https" } else { "http" };
+    let scheme = if site.way == AccessMode::Loopback { "http" } else { "https" };
     stream::json(
         &providers::begin(&site.dashboard.authorizer, &name, &format!("{scheme}://{host}/{CALLBACK}"))
             .await?,

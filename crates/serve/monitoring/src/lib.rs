@@ -79,8 +79,8 @@ pub struct MonitorSettings {
     pub http: Arc<gantry_http_client::Config>,
     /// Certificate files to monitor for expiry, each paired with its server's name.
     pub certificates: Vec<(&'static str, PathBuf)>,
-    /// This node's ACME settings, in the form in which the leader stores its own.
-    pub acme: gantry_resources::certificate::Certificate,
+    /// Whether this node can answer DNS-01 challenges.
+    pub has_dns_provider: bool,
     /// Whether the HTTPS listener of the reverse proxy is enabled.
     pub serves_https: bool,
 }

@@ -20,6 +20,7 @@ use gantry_http_client::Config;
 use gantry_model::history::{Event, Severity};
 use gantry_model::id::{NodeId, ResourceId};
 use gantry_model::node::NodeRole;
+use gantry_planner::assignment::ingress_config;
 use gantry_planner::history::{AlertReport, Observation, Recorder};
 use gantry_planner::notification::{Message, Outcome, record_test};
 use gantry_planner::resource::Typed;
@@ -179,7 +180,9 @@ async fn deliver(monitor: &Monitor, message: &Message, secret: Result<String, De
     let settings = &monitor.settings;
     let config =
         Config { is_public_only: is_scoped(&message.metadata.labels), ..Config::clone(&settings.http) };
-    let sender = Sender { node: &monitor.name, dashboard_url: settings.dashboard_url.as_deref() };
+    let of_cluster = monitor.cluster.known_state().and_then(|state| ingress_config(&state)?.dashboard.url());
+    let dashboard_url = of_cluster.as_deref().or(settings.dashboard_url.as_deref());
+    let sender = Sender { node: &monitor.name, dashboard_url };
     let error = match secret {
         Ok(secret) => {
             let send = async {

@@ -13,6 +13,18 @@ endpoints! {
     /// Returns a single-use token for logging in to the dashboard as the caller.
     CreateDashboardLink: POST "/gantry/dashboard/link" {} -> 200 Json<DashboardLink>;
 
+    /// Serves the dashboard with a new self-signed certificate for at most an hour. Replaces an earlier such
+    /// listener and its token.
+    OpenSetup: POST "/gantry/dashboard/setup" {
+        /// The IP address to listen on. The default is all of them.
+        address: String,
+        /// The TCP port. The default is 9320.
+        port: Option<i64>,
+    } -> 200 Json<SetupListener>;
+
+    /// Closes the listener of `OpenSetup`, if it is open.
+    CloseSetup: DELETE "/gantry/dashboard/setup" {} -> 204 Empty;
+
     /// Opens a tunnel to the dashboard. The request must have the `Upgrade: tcp` header. After the upgrade,
     /// the connection carries the tunneled traffic.
     ConnectToDashboard: POST "/gantry/dashboard/connect" {} -> 101 Empty;
@@ -123,4 +135,16 @@ endpoints! {
 pub struct DashboardLink {
     /// Single-use login token.
     pub token: String,
+}
+
+/// The temporary listener of `gantry setup`.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct SetupListener {
+    /// Where a browser can probably reach it, as `IP:PORT`.
+    pub address: String,
+    /// The SHA-256 digest of the certificate, as hexadecimal bytes between colons.
+    pub fingerprint: String,
+    /// The single-use token that creates the first administrator. Unset if the cluster has users.
+    pub token: Option<String>,
 }

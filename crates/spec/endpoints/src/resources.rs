@@ -70,6 +70,9 @@ endpoints! {
     /// Checks the shared middlewares of an ingress configuration, without storing it.
     CheckIngressConfig: POST "/gantry/ingress/check" {} body(IngressConfig) -> 200 Json<IngressCheck>;
 
+    /// Lists the dashboard's hostnames, with the state of their certificates.
+    ListDashboardHosts: GET "/gantry/ingress/dashboard" {} -> 200 Json<Vec<DashboardHost>>;
+
     /// Lists the owners of services, with their usage and their quotas.
     ListQuotas: GET "/gantry/quotas" {} -> 200 Json<Vec<QuotaStatus>>;
 
@@ -154,6 +157,20 @@ pub struct IngressCheck {
     pub invalid_middlewares: BTreeMap<String, String>,
     /// Problems that do not prevent storing the configuration.
     pub warnings: Vec<String>,
+}
+
+/// A hostname of the dashboard and of Git webhooks.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct DashboardHost {
+    /// The hostname.
+    pub hostname: String,
+    /// Whether no network may open the dashboard there.
+    pub webhooks_only: bool,
+    /// When the certificate expires, in seconds since the Unix epoch. Unset if there is none.
+    pub certificate_until: Option<i64>,
+    /// Why there is no valid certificate, or why it is not renewed. Empty if all is well.
+    pub problem: String,
 }
 
 /// A volume resource and the services that use it.

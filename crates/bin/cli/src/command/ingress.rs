@@ -11,8 +11,10 @@ use crate::error::{Error, Result};
 use crate::table::{self, List};
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
-use gantry_endpoints::resources::{CheckIngressConfig, InspectResource, PutResource};
-use gantry_model::ingress_config::{DEFAULT_NAME, HttpsRedirect, IngressConfig, MiddlewareOptions};
+use gantry_endpoints::resources::{CheckIngressConfig, InspectResource, ListDashboardHosts, PutResource};
+use gantry_model::ingress_config::{
+    DEFAULT_NAME, DashboardConfig, HttpsRedirect, IngressConfig, MiddlewareOptions,
+};
 use gantry_model::subnet::Subnet;
 use gantry_resources::{Metadata, RawResource, Resource, from_value};
 use serde_json::json;
@@ -32,10 +34,10 @@ pub enum Ingress {
     /// Manage middlewares that any route can use
     #[command(subcommand)]
     Middleware(Middleware),
-    /// Update the defaults for all routes
+    /// Update the defaults for all routes, the ACME account and the dashboard's hostnames
     ///
     /// A list flag replaces the whole list. Separate values with commas, or pass '' to clear the list.
-    Update(Update),
+    Update(Box<Update>),
 }
 
 /// Subcommands of `gantry ingress middleware`.
@@ -92,6 +94,19 @@ pub struct Update {
     /// Serve routes only on the nodes that meet all of these constraints, such as node.labels.ingress==true
     #[arg(long, value_delimiter = ',')]
     constraint: Option<Vec<String>>,
+    /// Order certificates with this contact address, and accept the ACME server's terms. '' turns that off
+    #[arg(long, value_name = "ADDRESS")]
+    acme_email: Option<String>,
+    /// Directory URL of the ACME server. '' stands for Let's Encrypt
+    #[arg(long, value_name = "URL")]
+    acme_server: Option<String>,
+    /// Serve the dashboard and Git webhooks at these hostnames. Links use the first one
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    dashboard_hostname: Option<Vec<String>>,
+    /// Addresses or networks that may open the dashboard at its hostnames, or 'all'. With '', the hostnames
+    /// serve only webhooks
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    dashboard_allow: Option<Vec<String>>,
 }
 
 impl Ingress {
@@ -100,7 +115,11 @@ impl Ingress {
         let (metadata, mut config) = load(context).await?;
         let mut changed = Vec::new();
         match self {
-            Self::Inspect { format } => return inspect::print(&[json!(config)], &[], format.as_deref()),
+            Self::Inspect { format } => {
+                let mut shown = json!(config);
+                shown["Dashboard"]["Status"] = json!(context.client.call(ListDashboardHosts {}).await?);
+                return inspect::print(&[shown], &[], format.as_deref());
+            }
             Self::Middleware(Middleware::Ls(listing)) => return list(&config).print(&listing.shape()),
             Self::Import(import) => return import.run(metadata, config, context).await,
             Self::Update(update) => update.apply(&mut config)?,
@@ -148,6 +167,21 @@ impl Update {
         }
         if let Some(list) = self.constraint {
             config.constraints = list.into_iter().filter(|it| !it.is_empty()).collect();
+        }
+        if let Some(email) = self.acme_email {
+            config.acme.email = email;
+        }
+        if let Some(server) = self.acme_server {
+            config.acme.server = server;
+        }
+        if let Some(list) = self.dashboard_hostname {
+            config.dashboard.hostnames =
+                list.iter().filter(|it| !it.is_empty()).map(|it| it.trim().to_ascii_lowercase()).collect();
+        }
+        match self.dashboard_allow {
+            Some(list) if list == ["all"] => config.dashboard.allow = DashboardConfig::default().allow,
+            Some(list) => config.dashboard.allow = networks("--dashboard-allow", &list)?,
+            None => {}
         }
         config.exposed_by_default = self.exposed_by_default.unwrap_or(config.exposed_by_default);
         config.https_redirect = match self.https_redirect.as_deref() {

@@ -34,10 +34,9 @@ pub struct AcmeDnsSettings {
 
 impl AcmeDnsSettings {
     /// Checks that the settings are either absent or describe one usable provider.
-    pub(super) fn check(&self, has_email: bool) -> Result<(), SettingsError> {
+    pub(super) fn check(&self) -> Result<(), SettingsError> {
         match (&self.acme_dns_server, &self.acme_dns_key_file, &self.acme_dns_hook) {
             (None, None, None) if self.acme_dns_resolvers.is_empty() => Ok(()),
-            _ if !has_email => Err(Conflict("the acme-dns-* settings require acme-email").into()),
             (Some(_), Some(key_file), None) => Ok(check_key_file(key_file)?),
             (None, None, Some(_)) => Ok(()),
             _ => Err(Conflict("set either acme-dns-server and acme-dns-key-file, or acme-dns-hook").into()),

@@ -114,7 +114,7 @@ impl Settings {
              names (such as gpu=a and gpu=b)",
         )?;
         self.own_registry.check().map_err(SettingsError::Registry)?;
-        self.acme_dns.check(self.acme_email.is_some())?;
+        self.acme_dns.check()?;
         // For `--validate`. The contents are read again where they are used, and the settings hold no secret.
         self.fleet.secret()?;
         self.alert_rules.as_deref().map(gantry_monitoring::alerts::rules::read).transpose()?;

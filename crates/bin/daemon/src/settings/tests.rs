@@ -197,7 +197,6 @@ fn invalid_values_are_refused() {
         "--ip=x",
         "--seccomp-profile=/nowhere",
         "--http-ingress-listen=everywhere",
-        "--acme-email=nobody",
         "--registry-mirror=mirror/path",
         "--cri-stream-address=0.0.0.0:1",
         "--node-generic-resource=gpu",
@@ -231,7 +230,6 @@ fn credentials_appear_in_no_error_or_debug_output() {
         "--registry-mirror=anna:geheim@b.example/path",
         "--alert-webhook=hooks.example/geheim",
         "--otlp-endpoint=anna:geheim@b.example",
-        "--acme-server=http://anna:geheim@b.example",
     ] {
         assert!(!gantry_model::error::chain(&run(&[flag]).unwrap_err()).contains("geheim"), "{flag}");
     }

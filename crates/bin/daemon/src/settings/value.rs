@@ -114,14 +114,6 @@ pub(super) fn http_url(value: &str) -> Result<String, Expected> {
     checked(value, value.starts_with("http://") || value.starts_with("https://"), "http://… or https://…")
 }
 
-pub(super) fn https_url(value: &str) -> Result<String, Expected> {
-    checked(value, value.starts_with("https://"), "https://…")
-}
-
-pub(super) fn email(value: &str) -> Result<String, Expected> {
-    checked(value, value.contains('@'), "an email address such as admin@example.org")
-}
-
 pub(super) fn log_level(value: &str) -> Result<String, Expected> {
     let level = if value == "fatal" { "error" } else { value };
     checked(

@@ -126,7 +126,7 @@ impl<'s> Node<'s> {
         let description = Description {
             hostname: self.name.clone(),
             host: self.host.clone(),
-            labels: engine_labels(settings),
+            labels: settings.labels.clone(),
             resources: settings.node_generic_resources.iter().cloned().chain(link).collect(),
             addresses: addresses::addresses(settings, &self.name),
             listeners: addresses::listeners(settings),
@@ -234,10 +234,7 @@ impl<'s> Node<'s> {
                     .into_iter()
                     .filter_map(|(of, path)| Some((of, path?.clone())))
                     .collect(),
-                acme: gantry_controllers::acme::certificate_spec(
-                    settings.acme_email.as_ref().map(|_| settings.acme_server.as_str()),
-                    settings.acme_dns.solver().as_ref(),
-                ),
+                has_dns_provider: settings.acme_dns.solver().is_some(),
                 serves_https: settings.http_ingress_tls_listen.is_some(),
             },
             name: self.name.clone(),
@@ -275,6 +272,7 @@ impl<'s> Node<'s> {
             cluster: cluster.clone(),
             authorizer: Arc::clone(authorizer),
             access: Access::open(&settings.data_root, &settings.dashboard())?,
+            setup: Default::default(),
         }))
     }
 
@@ -325,13 +323,4 @@ fn identity(data_root: &Path) -> Result<String, StartError> {
         std::fs::read_to_string("/proc/sys/kernel/random/uuid").map_err(file("generate an ID for", &path))?;
     replace(&path, id.trim())?;
     Ok(id.trim().to_owned())
-}
-
-/// Returns the engine labels that the node reports to the managers.
-fn engine_labels(settings: &Settings) -> Vec<String> {
-    let mut labels = settings.labels.clone();
-    if settings.acme_email.is_some() {
-        labels.push(gantry_controllers::acme::server_label(&settings.acme_server));
-    }
-    labels
 }

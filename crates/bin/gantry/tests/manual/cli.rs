@@ -98,7 +98,6 @@ are `KEY=VALUE` pairs. Keys that Docker also has use Docker's format, so `runtim
 
 ```json
 {
-  "acme-email": "you@example.org",
   "registry-mirrors": ["https://mirror.example.org"],
   "log-opts": {"max-size": "10m", "max-file": "3"},
   "default-address-pools": [{"base": "10.200.0.0/16", "size": 24}],

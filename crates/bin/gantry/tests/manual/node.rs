@@ -51,6 +51,7 @@ Open these ports in your firewall only to the clients listed, along with the por
 VXLAN has no authentication: anyone who can reach its port can send packets into your overlay networks.
 
 The API listens on the Unix socket `/run/gantry.sock`. The API, metrics, dashboard and registry listen on TCP only if you
-set `hosts`, `metrics-addr`, `dashboard-listen` or `registry-listen` in [daemon.json](daemon.md).
+set `hosts`, `metrics-addr`, `dashboard-listen` or `registry-listen` in [daemon.json](daemon.md). `gantry setup`
+and a hostname also expose the dashboard.
 ".to_owned() + &table(["Port", "Protocol", "Clients", "Purpose"], rows)
 }

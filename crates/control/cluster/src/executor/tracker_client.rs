@@ -21,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The client of the leader's image tracker. Cheap to clone.
 #[derive(Clone)]
 pub struct TrackerClient {
-    streams: StreamDialer,
+    pub(crate) streams: StreamDialer,
     calls: LeaderClient,
 }
 

@@ -118,11 +118,8 @@ impl StreamDialer {
                 }
             }
         }
-        // Try the leader first, because every live node can reach it.
-        let (leader, mut managers) = (self.calls.leader(), self.calls.managers());
-        managers.sort_by_key(|manager| Some(manager) != leader.as_ref());
         let mut reason = "no manager is known".to_owned();
-        for manager in managers {
+        for manager in self.managers() {
             match timeout(RELAY_TIMEOUT, self.open_through(&manager, peer, service)).await {
                 Ok(Ok(stream)) => {
                     tracing::info!(%peer, manager = %manager.addr, "relaying a node stream through a manager");
@@ -136,6 +133,28 @@ impl StreamDialer {
         Err(Error::unavailable(format!(
             "failed to reach node {peer}, directly or through a manager: {reason}"
         )))
+    }
+
+    /// Opens a stream to `service` on the first manager that answers, other than this node.
+    pub async fn open_to_manager(&self, service: &str) -> Result<NodeStream> {
+        let (own, mut managers) =
+            (self.credentials.current().identity.subject.node_id.clone(), self.managers());
+        managers.retain(|manager| manager.node_id != own);
+        let mut opened = Err(Error::unavailable("no manager is known"));
+        for RemoteManager { node_id, addr } in managers {
+            opened = self.open(&node_id, &addr, service).await;
+            if opened.is_ok() {
+                break;
+            }
+        }
+        opened
+    }
+
+    /// Returns the managers. The leader comes first, because every live node can reach it.
+    fn managers(&self) -> Vec<RemoteManager> {
+        let (leader, mut managers) = (self.calls.leader(), self.calls.managers());
+        managers.sort_by_key(|manager| Some(manager) != leader.as_ref());
+        managers
     }
 
     async fn open_directly(&self, peer: &NodeId, addr: &str, service: &str) -> io::Result<NodeStream> {

@@ -3,6 +3,7 @@
 //! The ports of other host processes change too quickly for the cluster state. Each node protects those
 //! itself, by leaving a port that is in use out of its routing mesh.
 
+use crate::assignment::ingress_config;
 use crate::constraint::Constraints;
 use crate::error::ValidationError;
 use crate::state::State;
@@ -17,8 +18,8 @@ use std::net::SocketAddr;
 ///
 /// # Errors
 ///
-/// Fails if the cluster or a node's daemon uses the port, or if HTTP ingress needs it for the routes of
-/// another application.
+/// Fails if the cluster or a node's daemon uses the port, or if HTTP ingress needs it for the dashboard
+/// or the routes of another application.
 pub fn check(state: &State, spec: &ServiceSpec, port: &PortConfig) -> Result<(), ValidationError> {
     let refuse = |reason: String| {
         let (number, protocol) = (port.published_port, port.protocol);
@@ -40,9 +41,16 @@ pub fn check(state: &State, spec: &ServiceSpec, port: &PortConfig) -> Result<(),
         let node = &node.description.hostname;
         return refuse(format!("the daemon of node {node} listens on it. Publish another port"));
     }
-    if listening(|node| &node.description.engine.http_ingress_listeners).is_some()
-        && others_have_routes(state, spec)
-    {
+    if listening(|node| &node.description.engine.http_ingress_listeners).is_none() {
+        return Ok(());
+    }
+    if let Some(host) = ingress_config(state).as_ref().and_then(|it| it.dashboard.hostnames.first()) {
+        return refuse(format!(
+            "HTTP ingress listens on it for the dashboard at {host}. Publish another port, or give the service \
+             a hostname instead"
+        ));
+    }
+    if others_have_routes(state, spec) {
         return refuse(
             "HTTP ingress listens on it for the routes of services outside this application (see `gantry \
              service hosts`). Publish another port, or start the daemons with --http-ingress-listen=off and \

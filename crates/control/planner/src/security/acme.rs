@@ -12,16 +12,12 @@ use crate::change::Change;
 use crate::ids::Ids;
 use crate::object::ObjectRef;
 use crate::state::State;
-use gantry_model::node::NodeRole;
 use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRecord};
 use gantry_resources::{Metadata, RawResource, Resource};
 use jiff::{SignedDuration, Timestamp};
 use problem::obstacle;
 use quota::Ledger;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The engine label in which a node reports its ACME server, if ACME is configured.
-pub const SERVER_LABEL: &str = "gantry.acme-server";
 
 /// How long the removal of a DNS-01 challenge record is retried.
 const CLEANUP_PERIOD: SignedDuration = SignedDuration::from_hours(24);
@@ -57,7 +53,7 @@ impl StoredCertificate {
         self.renewed.is_some()
     }
 
-    /// Returns whether the certificate was issued by an ACME server other than the leader's.
+    /// Returns whether the certificate was issued by an ACME server other than the cluster's.
     fn is_from_other_server(&self, settings: &Certificate) -> bool {
         !settings.server.is_empty() && self.server.as_ref().is_some_and(|server| *server != settings.server)
     }
@@ -68,21 +64,9 @@ impl StoredCertificate {
     }
 
     /// Returns whether the leader should replace the certificate at `now`.
-    ///
-    /// While the managers disagree about the server, a valid certificate is renewed only by its own server.
-    /// Otherwise a leader with a staging server would replace trusted certificates with untrusted ones.
-    fn is_due(&self, state: &State, settings: &Certificate, now: Timestamp) -> bool {
-        match self.is_from_other_server(settings) {
-            true => managers_agree(state, settings) || self.until <= now.as_second(),
-            false => self.is_old(now),
-        }
+    fn is_due(&self, settings: &Certificate, now: Timestamp) -> bool {
+        self.is_from_other_server(settings) || self.is_old(now)
     }
-}
-
-/// Returns whether all managers use the leader's ACME server.
-fn managers_agree(state: &State, settings: &Certificate) -> bool {
-    let mut managers = state.nodes().iter().filter(|node| node.spec.role == NodeRole::Manager);
-    managers.all(|node| node.description.engine.labels.get(SERVER_LABEL) == Some(&settings.server))
 }
 
 /// Returns the certificates among which the reverse proxy chooses for `host`. It uses a wildcard certificate
@@ -131,7 +115,7 @@ pub fn decide(
     let mut ledger = Ledger::new(state, now);
     for (host, owner) in hosts {
         let candidates = candidates(stored, host);
-        let current = || candidates.iter().filter(|certificate| !certificate.is_due(state, settings, now));
+        let current = || candidates.iter().filter(|certificate| !certificate.is_due(settings, now));
         let (obstacle, newest) = (obstacle(host, settings), served(stored, host));
         let is_ineligible = obstacle.as_ref().is_some_and(Problem::is_caused_by_name)
             && !newest.is_some_and(StoredCertificate::is_ordered);
@@ -172,6 +156,8 @@ pub fn decide(
         .filter(|old| !ledger.counts(&old.raw.metadata.name))
         .filter(|old| records_to_remove(&old.raw.metadata.name).is_empty());
     changes.extend(unwanted.map(|old| Change::delete(ObjectRef::Resource(old.raw.key()))));
+    // A restored cluster may be a drill, to which the hostnames do not lead.
+    due.retain(|_| !state.is_recovering());
     due.sort_by_key(|order| !order.host.starts_with('*'));
     (changes, due)
 }

@@ -1,11 +1,11 @@
 //! Every hostname gets a certificate order or a reason.
 
 use crate::world::World;
-use gantry_model::node::NodeRole;
-use gantry_planner::acme::{Problem, SERVER_LABEL, StoredCertificate, decide, problem};
+use gantry_planner::acme::{Problem, StoredCertificate, decide, problem};
 use gantry_planner::{Change, Ids, State};
-use gantry_resources::RawResource;
 use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRecord};
+use gantry_resources::recovery::{self, DisasterRecovery};
+use gantry_resources::{RawResource, Resource};
 use jiff::{SignedDuration, Timestamp};
 
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
@@ -97,25 +97,12 @@ fn a_certificate_from_another_server_is_replaced() {
 }
 
 #[test]
-fn while_the_managers_disagree_a_valid_certificate_is_renewed_only_by_its_own_server() {
-    let mut world = World::new(2);
-    for (number, server) in [(1, PRIVATE), (2, PUBLIC)] {
-        world.change_node(number, |node| {
-            node.spec.role = NodeRole::Manager;
-            node.description.engine.labels.insert(SERVER_LABEL.to_owned(), server.to_owned());
-        });
-    }
-    for (issuer, renewal, is_ordered, expected) in [
-        (PUBLIC, 1, false, None),
-        (PUBLIC, -1, false, Some(Problem::ServersDiffer)),
-        (PUBLIC, -100, true, Some(Problem::Pending)),
-        (PRIVATE, -1, true, None),
-    ] {
-        let mut leader = Leader { state: world.state.clone(), ..Leader::new(PRIVATE, false) };
-        leader.store("shop.org", Some(issuer), renewal);
-        assert_eq!(leader.plan(&["shop.org"]).len(), usize::from(is_ordered), "{issuer} {renewal}");
-        assert_eq!(leader.problem("shop.org"), expected, "{issuer} {renewal}");
-    }
+fn a_restored_cluster_orders_nothing_until_its_recovery_is_confirmed() {
+    let mut leader = Leader::new(PUBLIC, false);
+    let recovery = RawResource::new(DisasterRecovery::KIND, recovery::NAME, &DisasterRecovery::default());
+    leader.state.apply(leader.state.index() + 1, NOW, &[Change::write(recovery)]).unwrap();
+    assert!(leader.plan(&["shop.org"]).is_empty());
+    assert_eq!(leader.problem("shop.org"), Some(Problem::Recovering));
 }
 
 #[test]

@@ -95,6 +95,29 @@ fn only_ingress_nodes_get_private_keys_and_routing_labels() {
 }
 
 #[test]
+fn no_node_is_assigned_the_private_key_of_the_dashboard() {
+    let mut world = World::new(1);
+    for name in ["dashboard", "web"] {
+        let id = gantry_model::id::SecretId::parse(name).unwrap();
+        let mut secret = gantry_model::secret::Secret { id, ..Default::default() };
+        secret.spec.name = name.into();
+        secret.spec.labels.insert("gantry.http.certificate".into(), format!("{name}.test"));
+        world.apply(&[Change::create(gantry_planner::Object::Secret(Box::new(secret)))]);
+    }
+    let mut spec = replicated("web", 0);
+    spec.labels.insert("gantry.http.host".into(), "web.test".into());
+    world.create(spec);
+    let spec = json!({"Dashboard": {"Hostnames": ["dashboard.test"]}});
+    let mut resource = RawResource::new("ingress-config", "default", &spec);
+    resource.metadata.id = world.ids.resource();
+    let changes = kinds::put(&world.state, &resource, PutMode::Apply, world.now).unwrap();
+    world.write(changes);
+    world.step();
+    let assignment = gantry_planner::assignment::assignment(&world.state, &crate::world::node(1));
+    assert_eq!(Vec::from_iter(assignment.shared.certificates.iter().map(|it| &it.spec.name)), ["web"]);
+}
+
+#[test]
 fn a_write_with_an_old_version_or_of_a_managed_kind_is_refused() {
     let mut world = World::new(1);
     world.put("quota", "a", "cpu=1").unwrap();

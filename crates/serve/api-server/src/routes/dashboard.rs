@@ -1,4 +1,4 @@
-//! The endpoints through which `gantry dashboard` reaches the dashboard.
+//! The endpoints through which `gantry dashboard` and `gantry setup` reach the dashboard.
 
 use crate::daemon::Shared;
 use crate::routing::Routes;
@@ -6,14 +6,20 @@ use axum::Extension;
 use gantry_auth::Principal;
 use gantry_dashboard::AccessMode;
 use gantry_endpoints::internal::{
-    ConnectToDashboard, CreateDashboardLink, DashboardLink, EndDashboardSession,
+    CloseSetup, ConnectToDashboard, CreateDashboardLink, DashboardLink, EndDashboardSession, OpenSetup,
+    SetupListener,
 };
 use gantry_http_server::peer::Client;
 use gantry_http_server::{ApiError, Hijack, Reply};
 use gantry_rbac::Identity;
 
 pub(super) fn routes() -> Routes {
-    Routes::default().endpoint(link).raw_endpoint::<ConnectToDashboard, _>(connect).endpoint(end)
+    Routes::default()
+        .endpoint(link)
+        .raw_endpoint::<ConnectToDashboard, _>(connect)
+        .endpoint(end)
+        .endpoint(open_setup)
+        .endpoint(close_setup)
 }
 
 async fn link(
@@ -41,5 +47,28 @@ async fn connect(axum::extract::State(daemon): Shared, principal: Principal, hij
 async fn end(daemon: Shared, EndDashboardSession { id, until }: EndDashboardSession) -> Result<(), ApiError> {
     let until = until.ok_or_else(|| ApiError::bad_request("parameter until is missing"))?;
     daemon.dashboard.access.end(&id, until);
+    Ok(())
+}
+
+async fn open_setup(
+    daemon: Shared,
+    principal: Principal,
+    OpenSetup { address, port }: OpenSetup,
+) -> Result<SetupListener, ApiError> {
+    if matches!(principal.identity, Identity::Socket(_)) {
+        return Err(gantry_dashboard::closed_to_sockets());
+    }
+    let ip = (!address.is_empty()).then(|| address.parse()).transpose();
+    let ip = ip
+        .map_err(|_| ApiError::bad_request(format!("invalid address {address:?}: expected an IP address")))?;
+    let port = port.map_or(Ok(gantry_model::ports::SETUP), u16::try_from);
+    let port = port.map_err(|_| ApiError::bad_request("invalid port: expected a number up to 65535"))?;
+    // The settings and the first user need a manager.
+    daemon.cluster.state().await?;
+    gantry_dashboard::setup::open(&daemon.dashboard, ip, port).await
+}
+
+async fn close_setup(daemon: Shared, _: CloseSetup) -> Result<(), ApiError> {
+    daemon.dashboard.setup.close().await;
     Ok(())
 }

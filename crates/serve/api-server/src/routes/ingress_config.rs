@@ -4,18 +4,36 @@
 use super::settings::state;
 use crate::daemon::Shared;
 use crate::routing::Routes;
-use gantry_endpoints::resources::{CheckIngressConfig, IngressCheck};
+use gantry_auth::Source;
+use gantry_endpoints::resources::{CheckIngressConfig, DashboardHost, IngressCheck, ListDashboardHosts};
+use gantry_executor::certificates::certificates;
 use gantry_http_server::ApiError;
 use gantry_model::http_ingress::{HttpIngressService, uses_http_ingress};
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::service::ServiceSpec;
-use gantry_planner::State;
 use gantry_planner::assignment::{http_ingress_services, ingress_config, is_ingress_node};
+use gantry_planner::{State, acme};
 use gantry_resources::{RawResource, Resource};
 use gantry_router::labels::{self, NamedMiddlewares};
 
 pub(super) fn routes() -> Routes {
-    Routes::default().endpoint(check)
+    Routes::default().endpoint(check).endpoint(dashboard_hosts)
+}
+
+async fn dashboard_hosts(daemon: Shared, _: ListDashboardHosts) -> Result<Vec<DashboardHost>, ApiError> {
+    let state = state(&daemon).await?;
+    let dashboard = &ingress_config(&state).unwrap_or_default().dashboard;
+    let stored = std::cell::LazyCell::new(|| certificates(&state));
+    let host = |hostname: &String| {
+        let problem = acme::problem(&state, &stored, hostname, daemon.cluster.now());
+        DashboardHost {
+            hostname: hostname.clone(),
+            webhooks_only: dashboard.allow.is_empty(),
+            certificate_until: acme::served(&stored, hostname).map(|it| it.until),
+            problem: problem.map(|it| it.to_string()).unwrap_or_default(),
+        }
+    };
+    Ok(dashboard.hostnames.iter().map(host).collect())
 }
 
 async fn check(
@@ -29,16 +47,40 @@ async fn check(
     if !body.constraints.is_empty() && !state.nodes().iter().any(|node| is_ingress_node(&body, node)) {
         warnings.push(format!("no node meets {}, so no route is served", body.constraints.join(" and ")));
     }
+    if body.acme.directory().is_none() {
+        let stored = std::cell::LazyCell::new(|| certificates(&state));
+        let uncovered = body.dashboard.hostnames.iter().filter(|host| acme::served(&stored, host).is_none());
+        warnings.extend(
+            uncovered.map(|host| format!("no certificate for {host}: {}", acme::Problem::NotConfigured)),
+        );
+    }
     Ok(IngressCheck { invalid_middlewares, warnings })
 }
 
-/// Rejects a configuration that the reverse proxies could not apply.
-pub(super) fn validate(resource: &RawResource) -> Result<(), ApiError> {
+/// Rejects a configuration that the reverse proxies could not apply, or that would lock out `client`.
+pub(super) fn validate(state: &State, client: Source, resource: &RawResource) -> Result<(), ApiError> {
     let invalid = |reason: String| {
         ApiError::bad_request(format!("invalid {} {}: {reason}", IngressConfig::NOUN, resource.metadata.name))
     };
     let config = IngressConfig::parse(&resource.metadata, &resource.spec)
         .map_err(|error| invalid(error.to_string()))?;
+    let (old, new) = (&ingress_config(state).unwrap_or_default().dashboard, &config.dashboard);
+    // Without any network, the intent is clear.
+    if let Source::Address(client) = client
+        && old.allows(client)
+        && new.url().is_some()
+        && !new.allows(client)
+    {
+        return Err(invalid(format!(
+            "Dashboard.Allow: your own address {client} is missing, so you would lose access. Add it, or make \
+             the change on a manager"
+        )));
+    }
+    for host in new.hostnames.iter().filter(|host| !old.has(host)) {
+        if let Some(service) = gantry_auth::admission::http_ingress::service_with_hostname(state, host) {
+            return Err(invalid(format!("Dashboard.Hostnames: service {service} has the hostname {host}")));
+        }
+    }
     let named = NamedMiddlewares::new(&config, std::iter::empty());
     if let Some((name, reason)) = named.invalid_transport() {
         return Err(invalid(format!("ServersTransports.{name}: {reason}")));

@@ -69,6 +69,24 @@ fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
     hosts
 }
 
+/// Refuses the hostnames of the dashboard, for which no service gets requests.
+pub(super) fn check_not_dashboard(state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
+    let Some(config) = ingress_config(state).filter(|it| !it.dashboard.hostnames.is_empty()) else {
+        return Ok(());
+    };
+    match hosts_of(spec).iter().find(|host| config.dashboard.has(host)) {
+        Some(host) => {
+            Err(ApiError::conflict(format!("the dashboard has the hostname {host}. Choose another one")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the name of a service that has exactly this hostname.
+pub fn service_with_hostname<'s>(state: &'s State, host: &str) -> Option<&'s str> {
+    state.persistent_services().find(|it| hosts_of(&it.spec).contains(host)).map(|it| it.spec.name.as_str())
+}
+
 /// Returns whether one of a service's routes names `host`, either exactly or with a wildcard. Catch-all
 /// routes are ignored, because they only receive traffic for hosts that no other route names.
 fn has(options: &ServiceRoutes, host: &str) -> bool {

@@ -40,7 +40,13 @@ pub async fn write(
     spec: &mut ServiceSpec,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
-    if own(principal, spec, old)? == Verb::Operate || principal.is_alone() {
+    if own(principal, spec, old)? == Verb::Operate {
+        return Ok(());
+    }
+    if let Some(state) = authorizer.node.cluster.known_state() {
+        http_ingress::check_not_dashboard(&state, spec)?;
+    }
+    if principal.is_alone() {
         return Ok(());
     }
     contents(authorizer, principal, &*authorizer.node.cluster.state().await?, spec, old)
@@ -69,7 +75,11 @@ pub(super) fn admit(
     spec: &mut ServiceSpec,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
-    if own(principal, spec, old)? == Verb::Operate || principal.is_alone() {
+    if own(principal, spec, old)? == Verb::Operate {
+        return Ok(());
+    }
+    http_ingress::check_not_dashboard(state, spec)?;
+    if principal.is_alone() {
         return Ok(());
     }
     contents(node, principal, state, spec, old)

@@ -16,6 +16,8 @@ export interface Field {
   pattern?: string;
   isRequired?: boolean;
   isHidden?: boolean;
+  /** Matches the errors that are about this field. Otherwise an error goes to the field whose value it quotes. */
+  errors?: RegExp;
 }
 
 interface Form<Name extends string> extends Pick<Question, "title" | "text" | "verb" | "isDangerous"> {
@@ -24,28 +26,46 @@ interface Form<Name extends string> extends Pick<Question, "title" | "text" | "v
   run: (values: Record<Name, string>, say: (words: string) => void) => unknown;
 }
 
-/** Opens a dialog with the given fields. It stays open and shows the error if `run` throws. */
+/** Returns the only field that an error is about. */
+function blame<Name extends string>(message: string, all: [Name, Field][], values: Record<Name, string>): Name | undefined {
+  const words = message.split(/[\s"'`]+/).map((word) => word.replace(/[.,:;]$/, ""));
+  const isQuoted = (name: Name) => lines(values[name]).some((line) => line.length > 1 && (words.includes(line) || message.includes(`"${line}"`)));
+  const shown = all.filter(([, field]) => !field.isHidden);
+  const matched = shown.filter(([, field]) => field.errors?.test(message));
+  const found = matched.length > 0 ? matched : shown.filter(([name, field]) => !field.options && isQuoted(name));
+  return found.length === 1 ? found[0]?.[0] : undefined;
+}
+
+/** Opens a dialog with the given fields. If `run` throws, it stays open and shows the error, if possible at its field. */
 export function askForm<Name extends string>({ fields, command, run, ...rest }: Form<Name>): void {
   const all = Object.entries(fields) as [Name, Field][];
   const values = Object.fromEntries(all.map(([name, field]) => [name, field.value ?? field.options?.[0] ?? ""])) as Record<Name, string>;
-  const render = (changed: () => void) => all.filter(([, field]) => !field.isHidden).map(([name, { label, type = "text", options, hint, pattern, isRequired }]) => {
+  let invalid: Name | undefined;
+  const render = (changed: () => void, error: string) => all.filter(([, field]) => !field.isHidden).map(([name, { label, type = "text", options, hint, pattern, isRequired }]) => {
     const onInput = (event: Event) => {
       const { files, value } = event.currentTarget as HTMLInputElement;
       values[name] = files?.[0]?.name ?? value;
       changed();
     };
-    const common = { id: `field-${name}`, value: type === "file" ? undefined : values[name], required: isRequired, onInput, "aria-describedby": hint && `hint-${name}` };
+    const isInvalid = error !== "" && name === invalid;
+    const common = { id: `field-${name}`, value: type === "file" ? undefined : values[name], required: isRequired, onInput, "aria-invalid": isInvalid, "aria-describedby": isInvalid ? `error-${name}` : hint && `hint-${name}` };
     return (
       <div key={name} class="field">
         <label for={common.id}>{label}</label>
         {options ? <select {...common}>{options.map((option) => <option key={option}>{option}</option>)}</select>
           : type === "lines" ? <textarea {...common} rows={Math.min(8, Math.max(2, values[name].split("\n").length))} spellcheck={false} />
           : <input {...common} {...inputType(type)} pattern={pattern} min={0} step="any" autocomplete={type === "password" ? "new-password" : "off"} spellcheck={false} />}
+        {isInvalid && <p id={`error-${name}`} class="error" role="alert">{error}</p>}
         {hint && <small id={`hint-${name}`} class="quiet">{hint}</small>}
       </div>
     );
   });
-  ask({ ...rest, fields: render, command: () => command?.(values) ?? "", run: async (_, __, say) => run(values, say) });
+  const takes = (error: string) => {
+    invalid = blame(error, all, values);
+    if (invalid) document.getElementById(`field-${invalid}`)?.focus();
+    return invalid !== undefined;
+  };
+  ask({ ...rest, fields: render, takes, command: () => command?.(values) ?? "", run: async (_, __, say) => run(values, say) });
 }
 
 /** Splits a text area into its non-empty lines. */

@@ -37,6 +37,7 @@ const RegistryPage = lazy(async () => ({ default: (await import("./pages/registr
 const Search = lazy(() => import("./pages/search"));
 const SecretPage = lazy(async () => ({ default: (await import("./pages/secrets")).SecretPage }));
 const Secrets = lazy(async () => ({ default: (await import("./pages/secrets")).Secrets }));
+const Setup = lazy(() => import("./pages/setup"));
 const TimelinePage = lazy(() => import("./pages/timeline"));
 const Traffic = lazy(async () => ({ default: (await import("./pages/traffic")).Traffic }));
 const VolumePage = lazy(async () => ({ default: (await import("./pages/volumes")).VolumePage }));
@@ -61,7 +62,7 @@ const SECTIONS: Record<string, [Entry, ...Entry[]]> = {
     ["secrets", "Secrets", () => <Secrets />],
     ["resources", "Other resources", () => <Resources />],
   ],
-  Settings: [["access", "Access", () => <Access />], ["ingress", "Ingress", () => <Ingress />], ["notifications", "Notifications", () => <Channels />]],
+  Settings: [["setup", "Setup", () => <Setup />], ["access", "Access", () => <Access />], ["ingress", "Ingress", () => <Ingress />], ["notifications", "Notifications", () => <Channels />]],
 };
 
 /** Maps pages without a menu entry to the entry that stands for them. */
@@ -179,6 +180,8 @@ const refuse = (reason: Error) => void (refusal.value = reason.message);
 
 /** The token of the invitation that the address has. */
 const invitation = signal("");
+/** Whether that token is from `gantry setup`. */
+let isSetup = false;
 
 function LogIn() {
   const [providers, setProviders] = useState<string[]>([]);
@@ -199,7 +202,7 @@ function LogIn() {
     <main class="login">
       <form onSubmit={submit}>
         <h1><img src="/icon.svg" alt="" width="40" height="40" /> Gantry</h1>
-        {isInvited ? <p>You are invited. Choose a username and a password.</p> : <p>Run <code>gantry dashboard</code> to log in without a password.</p>}
+        {isInvited ? <p>{isSetup ? "Create the first administrator." : "You are invited."} Choose a username and a password.</p> : <p>Run <code>gantry dashboard</code> to log in without a password.</p>}
         <label>Username<input name="user" autocomplete="username" required /></label>
         <label>Password<input name="password" type="password" autocomplete={isInvited ? "new-password" : "current-password"} required /></label>
         {isInvited && <label>Repeat it<input name="repeated" type="password" autocomplete="new-password" required /></label>}
@@ -222,10 +225,12 @@ function App() {
 }
 
 function takeInvitation(): void {
-  const token = /^#invitation=([\w-]+)/.exec(location.hash)?.[1];
+  const [, kind, token] = /^#(invitation|setup)=([\w-]+)/.exec(location.hash) ?? [];
   if (!token) return;
-  history.replaceState(null, "", "/#/applications");
-  route.value = ["applications"];
+  isSetup = kind === "setup";
+  const page = isSetup ? "setup" : "applications";
+  history.replaceState(null, "", `/#/${page}`);
+  route.value = [page];
   invitation.value = token;
 }
 

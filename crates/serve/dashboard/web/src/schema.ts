@@ -28,6 +28,7 @@ export const PATHS = {
   ListRouteHistory: "/gantry/history/routes",
   ListRoutes: "/gantry/hosts",
   ListDistributedImages: "/gantry/images",
+  ListDashboardHosts: "/gantry/ingress/dashboard",
   ListInjections: "/gantry/injections",
   ListInvitations: "/gantry/invitations",
   ListJobs: "/gantry/jobs",
@@ -159,6 +160,7 @@ export interface Operations {
   ListRouteHistory: { parameters: { span?: string; service?: Array<string>; }; response: Array<RouteHistory> };
   ListRoutes: { parameters: {  }; response: Array<IngressRoute> };
   ListDistributedImages: { parameters: { application?: string; }; response: Array<DistributedImage> };
+  ListDashboardHosts: { parameters: {  }; response: Array<DashboardHost> };
   ListInjections: { parameters: {  }; response: ActiveInjections };
   ListInvitations: { parameters: {  }; response: Array<InvitationView> };
   ListJobs: { parameters: { filters?: string; }; response: Array<Job> };
@@ -264,6 +266,7 @@ export interface Operations {
 }
 
 export type AccessReview = { Allowed: boolean; Reason: string; };
+export type AcmeConfigInput = { Email?: string; Server?: string; };
 export type Action = { Add: StartReason; } | "Remove" | "Update" | "Stop" | "ForceStop" | { Start: StartReason | null; } | "Wait" | { Reassign: string | null; } | { Hook: MemberHook; } | { Execute: OperationKind; } | { RunOnPeer: string; };
 export type ActiveInjections = { Injections: Array<Injection>; Warnings: Array<string>; };
 export type Addon = { Backup: BackupCoverage | null; Clients: Array<AddonClient>; Image: string; Members: Array<MemberView>; Name: string; Parameters: Record<string, string>; Problems: Array<string>; Recoverable: RecoverablePeriod | null; Service: string; Team: string; Template: string; };
@@ -339,6 +342,8 @@ export type CsiAction = "create" | "attach" | "mount" | "unmount" | "detach" | "
 export type CsiFailure = { Message: string; Operation: CsiOperation; };
 export type CsiOperation = { Action: CsiAction; ID: string; NodeID: string; TaskID?: string | null; Volume: string; };
 export type CsiVolume = { AccessibleTopology: Array<Topology>; CapacityBytes: number; GantryAttachRequired: boolean; VolumeContext: Record<string, string>; VolumeID: string; };
+export type DashboardConfigInput = { Allow?: Array<SubnetInput>; Hostnames?: Array<string>; };
+export type DashboardHost = { CertificateUntil: number | null; Hostname: string; Problem: string; WebhooksOnly: boolean; };
 export type DataSnapshotInput = { Addons?: Record<string, string>; ID?: string; IsSetAside?: boolean; Nodes?: Record<string, NodeDataInput>; PointInTime?: string | null; TakenAt?: string | null; };
 export type Delivery = { Error: string; Time: string; };
 export type DependencyInput = { Condition?: ConditionInput; Optional?: boolean; Restart?: boolean; };
@@ -422,7 +427,7 @@ export type ImageOptionsInput = { Subpath?: string; };
 export type ImageUpdateInput = { DurationSeconds?: number; Snapshot?: boolean; Window?: string; Zone?: string; };
 export type ImageUpdateResource = { Kind: "image-update"; Metadata: Metadata; Spec: ImageUpdateInput; Status: ImageUpdateStatus | null; };
 export type ImageUpdateStatus = { AttemptedAt: string | null; CheckedAt: string | null; Error: string; FailingSince: string | null; Images: Record<string, CheckedImage>; Release: number; };
-export type IngressConfigInput = { Constraints?: Array<string>; ExposedByDefault?: boolean; HTTP?: EntryPointConfigInput; HTTPS?: EntryPointConfigInput; HTTPSRedirect?: HttpsRedirectInput; Middlewares?: Record<string, Record<string, string>>; ServersTransports?: Record<string, ServersTransportInput>; };
+export type IngressConfigInput = { ACME?: AcmeConfigInput; Constraints?: Array<string>; Dashboard?: DashboardConfigInput; ExposedByDefault?: boolean; HTTP?: EntryPointConfigInput; HTTPS?: EntryPointConfigInput; HTTPSRedirect?: HttpsRedirectInput; Middlewares?: Record<string, Record<string, string>>; ServersTransports?: Record<string, ServersTransportInput>; };
 export type IngressConfigResource = { Kind: "ingress-config"; Metadata: Metadata; Spec: IngressConfigInput; Status: null; };
 export type IngressRoute = { CertificateUntil?: number | null; Port: number; Route: string; Service: string; StartPeriodLeft?: number | null; Tasks: number; Trouble: string; URLs: Array<string>; };
 export type InitContainer = { Command?: Array<string>; Env?: Array<string>; Image?: string; PerReplica?: boolean; Privileged?: boolean; User?: string; WorkingDir?: string; };
@@ -457,7 +462,7 @@ export type MaintenanceCause = "window" | "reboot" | "deletion";
 export type MaintenanceWindowResource = { Kind: "maintenance-window"; Metadata: Metadata; Spec: WindowSpecInput; Status: null; };
 export type ManagerInfo = { Addr: string; Error: string; Hostname: string; Index: number; Leader: boolean; NodeID: string; };
 export type MemberHook = "after-bootstrap" | "before-join" | "before-leave" | "after-leave";
-export type MemberView = { Address: string | null; Message: string; Name: string; Node: string; NodeAddress: string | null; Ready: boolean; Role: string; Slot: number; TaskID: string | null; };
+export type MemberView = { Address: string | null; Lag: string; Message: string; Name: string; Node: string; NodeAddress: string | null; Ready: boolean; Role: string; Slot: number; TaskID: string | null; };
 export type Metadata = { CreatedAt?: string | null; DeletedAt?: string | null; Finalizers?: Array<string>; ID: string; Labels?: Record<string, string>; Name: string; Owner?: ResourceKey | null; UpdatedAt?: string | null; Version: Version; };
 export type MigrationPhase = "switching" | "switched" | "returning" | "finishing" | "finished";
 export type MigrationStatus = { Containers: number; DataRoot: string; Phase: MigrationPhase; Services: number; Since: string; Volumes: number; };

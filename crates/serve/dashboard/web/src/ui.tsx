@@ -217,7 +217,9 @@ export interface Question {
   /** An opt-in checkbox. */
   option?: { label: string; details: string[] } | false;
   /** Further input fields, which `askForm` in `form.tsx` provides. */
-  fields?: (changed: () => void) => ComponentChildren;
+  fields?: (changed: () => void, error: string) => ComponentChildren;
+  /** Returns whether `fields` will show this error. */
+  takes?: (error: string) => boolean;
   /** The equivalent command, or an empty string if there is none. */
   command: (value: string, isChosen: boolean) => string;
   /** Runs the action, optionally reporting progress. A returned string replaces the default success message. */
@@ -239,7 +241,7 @@ export function tell(text: string, isBad = false): void {
 }
 
 /** A button that has to load code or data before it can open its dialog. */
-export function Opener({ open, kind, children }: Children & { open: () => Promise<unknown>; kind?: "main" | "danger" }) {
+export function Opener({ open, kind, children }: Children & { open: () => Promise<unknown>; kind?: "main" | "danger" | "small" }) {
   return <button type="button" class={kind} onClick={() => open().catch((reason) => tell(reason.message, true))}>{children}</button>;
 }
 
@@ -256,12 +258,13 @@ export function Overlays() {
 }
 
 function Dialog({ question: own }: { question: Question }) {
-  const { title, text, verb, isDangerous, input, option, fields, command, run } = own;
+  const { title, text, verb, isDangerous, input, option, fields, takes, command, run } = own;
   const dialog = useRef<HTMLDialogElement>(null);
   const [value, setValue] = useState(input?.value ?? "");
   const [isChosen, setChosen] = useState(false);
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState("");
+  const [isAtField, setAtField] = useState(false);
   const [progress, setProgress] = useState("");
   const [, setEdits] = useState(0);
   useEffect(() => dialog.current?.showModal(), []);
@@ -277,6 +280,7 @@ function Dialog({ question: own }: { question: Question }) {
     } catch (reason) {
       const why = reason instanceof Error ? reason.message : String(reason);
       if (question.value !== own) tell(`${title}: ${why}`, true);
+      else setAtField(takes?.(why) ?? false);
       setError(why);
       setBusy(false);
     }
@@ -299,9 +303,9 @@ function Dialog({ question: own }: { question: Question }) {
             <ul class="dots quiet">{option.details.map((detail) => <li key={detail}>{detail}</li>)}</ul>
           </div>
         )}
-        {fields?.(() => setEdits((edits) => edits + 1))}
+        {fields?.(() => setEdits((edits) => edits + 1), error)}
         {command(value, isChosen) && <><p class="quiet">Equivalent command:</p><Command text={command(value, isChosen)} /></>}
-        {error && <p class="error" role="alert">{error}</p>}
+        {error && !isAtField && <p class="error" role="alert">{error}</p>}
         {isBusy && progress && <p class="quiet" role="status">{progress}</p>}
         <div class="buttons">
           <button type="button" onClick={() => dialog.current?.close()}>{isBusy ? "Close" : "Cancel"}</button>

@@ -13,7 +13,8 @@ const CASES = Object.assign({}, ...(await Promise.all(files.map((file) => import
 
 const [name, address] = process.argv.slice(2);
 const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
-const browser = await chromium.launch({ executablePath, args: ["--disable-quic", "--disable-background-networking"] });
+const resolver = process.env.HOST_RULES ? ["--no-proxy-server", `--host-resolver-rules=${process.env.HOST_RULES}`] : [];
+const browser = await chromium.launch({ executablePath, args: ["--disable-quic", "--disable-background-networking", ...resolver] });
 const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, ignoreHTTPSErrors: true, reducedMotion: "reduce" });
 context.setDefaultTimeout(20_000);
 const page = await context.newPage();

@@ -25,7 +25,7 @@ export async function pressAndConfirm(page, button, name) {
 
 /** The pages that the menu shows only while their section is open. */
 const SECTIONS = {
-  Overview: ["Timeline", "Events"], Applications: ["Git"], Nodes: ["Fleet"], Settings: ["Access", "Ingress", "Notifications"],
+  Overview: ["Timeline", "Events"], Applications: ["Git"], Nodes: ["Fleet"], Settings: ["Setup", "Access", "Ingress", "Notifications"],
   Resources: ["Services", "Containers", "Images", "Volumes", "Networks", "Traffic", "Secrets", "Other resources"],
 };
 

@@ -69,11 +69,10 @@ fn missing(host: &str, problem: &Problem) -> Option<Alert> {
     let delay = match problem {
         Problem::Pattern | Problem::Local | Problem::NotPublic => return None,
         Problem::Failed(error) => return Some(failed_order(host, error)),
-        Problem::Pending => PENDING_SECS,
+        Problem::Pending | Problem::Recovering => PENDING_SECS,
         Problem::InvalidName
         | Problem::NotConfigured
         | Problem::NoDnsProvider
-        | Problem::ServersDiffer
         | Problem::QuotaExceeded(_) => 0,
     };
     let alert = Alert::new("CertificateMissing", Severity::Warning, host)
@@ -99,23 +98,21 @@ fn failed_order(host: &str, error: &str) -> Alert {
         ))
 }
 
-/// Returns an alert if the ACME settings of the manager `node` differ from the leader's. Certificates would
-/// then be replaced, or no longer renewed, after a leader change.
-pub fn settings_mismatch(state: &State, own: &Certificate, node: &str) -> Option<Alert> {
+/// Returns an alert if only one of the manager `node` and the leader has a DNS provider. Some certificates
+/// would then depend on which of them leads.
+pub fn settings_mismatch(state: &State, has_dns_provider: bool, node: &str) -> Option<Alert> {
     // A resource that is kept only for its challenge records or a quota may have an earlier leader's
     // settings.
     let mut resources = state.resources().all::<Certificate>();
     let leader =
         resources.find(|it| it.status.challenge_records.is_empty() && it.status.admitted_at.is_none())?.spec;
-    let describe = |settings: &Certificate| match (settings.server.as_str(), settings.has_dns_provider) {
-        ("", _) => "has no acme-email".to_owned(),
-        (server, true) => format!("uses {server} with a DNS provider"),
-        (server, false) => format!("uses {server} without a DNS provider"),
-    };
-    (leader != own).then(|| {
+    let (own, other) = if has_dns_provider { ("a", "none") } else { ("no", "one") };
+    (leader.has_dns_provider != has_dns_provider).then(|| {
         Alert::new("AcmeSettingsDiffer", Severity::Warning, node)
-            .summary(format!("Manager {node} {}, but the leader {}.", describe(own), describe(leader)))
-            .advice("Use the same acme-* settings on every manager, and restart the daemons that you change")
+            .summary(format!("Manager {node} has {own} DNS provider for ACME, but the leader has {other}."))
+            .advice(
+                "Use the same acme-dns-* settings on every manager, and restart the daemons that you change",
+            )
     })
 }
 

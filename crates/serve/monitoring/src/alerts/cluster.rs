@@ -35,7 +35,7 @@ pub(super) fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     let mut alerts = evaluate_cluster(cluster, &monitor.alerts, settings.serves_https, rules);
     // Only this manager knows its own settings, so the alert belongs to the node.
     if let Some(state) = cluster.known_state().filter(|_| cluster.has_leader() && !cluster.is_leader()) {
-        alerts.extend(certificates::settings_mismatch(&state, &settings.acme, &monitor.name));
+        alerts.extend(certificates::settings_mismatch(&state, settings.has_dns_provider, &monitor.name));
     }
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts

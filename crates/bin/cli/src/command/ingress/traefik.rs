@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The advice for options that are not imported, by key prefix.
 const HINTS: [(&str, &str); 7] = [
-    ("certificatesresolvers", "set acme-email in daemon.json instead"),
+    ("certificatesresolvers", "run `gantry ingress update --acme-email ADDRESS` instead"),
     ("accesslog", "set http-ingress-access-log in daemon.json instead"),
     ("tls.options", "client certificates and TLS restrictions will NOT be enforced"),
     ("tls.", "store certificates as secrets with the label gantry.http.certificate"),

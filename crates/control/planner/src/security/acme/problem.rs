@@ -1,6 +1,6 @@
 //! The reasons why a hostname has no certificate, or has one that will not be renewed.
 
-use super::{StoredCertificate, managers_agree, served};
+use super::{StoredCertificate, served};
 use crate::state::State;
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
@@ -37,20 +37,17 @@ pub enum Problem {
     #[error("the name is not allowed in a certificate. Use only letters, digits, hyphens and dots")]
     InvalidName,
     /// The hostname is in a reserved domain, and no private CA is configured.
-    #[error(
-        "the domain is not public. Use your own certificate, or set acme-email and a private acme-server"
-    )]
+    #[error("the domain is not public. Use your own certificate, or a private ACME server")]
     NotPublic,
-    /// The leader has no ACME settings.
-    #[error("ACME is not configured on the leader. Set acme-email on every manager")]
+    /// The cluster has no ACME account.
+    #[error("ACME is not configured. Run `gantry ingress update --acme-email ADDRESS`")]
     NotConfigured,
     /// The hostname is a wildcard, and the leader cannot answer DNS-01 challenges.
     #[error("a wildcard requires a DNS provider. Set acme-dns-server or acme-dns-hook on every manager")]
     NoDnsProvider,
-    /// The certificate is due for renewal, but the leader uses another server than its issuer and than some
-    /// managers.
-    #[error("the managers use different ACME servers. Set the same acme-server on every manager")]
-    ServersDiffer,
+    /// The cluster was restored from a backup, and may be a drill.
+    #[error("no certificate is ordered until the recovery is confirmed")]
+    Recovering,
     /// This owner has used up its quota of new certificates.
     #[error(
         "the certificate quota of {0} is used up. The order will be placed when an earlier hostname is seven \
@@ -113,12 +110,8 @@ pub fn problem(state: &State, stored: &[StoredCertificate], host: &str, now: Tim
             Some(Problem::QuotaExceeded(resource.status.quota_owner.clone()))
         }
         None if resource.status.failures > 0 => Some(Problem::Failed(resource.status.error.clone())),
-        None => match valid {
-            Some(valid) if !valid.is_from_other_server(resource.spec) => None,
-            Some(valid) if !managers_agree(state, resource.spec) => {
-                valid.is_old(now).then_some(Problem::ServersDiffer)
-            }
-            _ => Some(Problem::Pending),
-        },
+        None if valid.is_some_and(|valid| !valid.is_from_other_server(resource.spec)) => None,
+        None if state.is_recovering() => Some(Problem::Recovering),
+        None => Some(Problem::Pending),
     }
 }

@@ -32,11 +32,20 @@ pub struct SharedState {
     /// The ingress configuration. It travels with the services, so that no route is served without it.
     pub ingress_config: Option<Shared<IngressConfig>>,
     /// TLS certificates with their private keys, sorted by ID. Empty while there is no service to route to.
+    /// Those of the dashboard are left out.
     pub certificates: List<Secret>,
-    /// ACME challenge responses, sorted by ID. Empty while there is no service to route to.
+    /// ACME challenge responses, sorted by ID. Empty while the reverse proxy has nothing to serve.
     pub challenges: List<Config>,
     /// Access control records.
     pub rbac: RbacRecords,
+}
+
+impl SharedState {
+    /// Returns whether the reverse proxy has a service or the dashboard to serve.
+    pub fn needs_router(&self) -> bool {
+        !self.http_ingress.is_empty()
+            || self.ingress_config.as_ref().is_some_and(|it| !it.dashboard.hostnames.is_empty())
+    }
 }
 
 /// A group of nodes that get the same [`SharedState`].
@@ -85,12 +94,8 @@ impl SharedStates {
             ingress: Shared::default(),
             other: Shared::default(),
         };
-        let empty = State::default();
-        shared.follow_data(
-            &state.secrets().changes(empty.secrets()),
-            &state.configs().changes(empty.configs()),
-        );
         shared.configure(state);
+        shared.follow_data(&[], &state.configs().changes(State::default().configs()));
         shared.publish();
         shared
     }
@@ -117,6 +122,8 @@ impl SharedStates {
 
     fn configure(&mut self, state: &State) {
         self.ingress_config = ingress_config(state);
+        self.certificates = List::default();
+        self.follow_data(&state.secrets().changes(State::default().secrets()), &[]);
         let selecting = self.ingress_config.as_ref().filter(|it| !it.constraints.is_empty());
         self.selection = selecting.map(|config| Selection {
             constraints: Constraints::parse(&config.constraints).ok(),
@@ -126,7 +133,11 @@ impl SharedStates {
     }
 
     fn follow_data(&mut self, secrets: &[Changed<'_, Secret>], configs: &[Changed<'_, Config>]) {
-        follow_table(&mut self.certificates, secrets, |it| it.spec.labels.contains_key(CERTIFICATE_LABEL));
+        let is_of_dashboard =
+            |host: &str| self.ingress_config.as_ref().is_some_and(|it| it.dashboard.has(host));
+        follow_table(&mut self.certificates, secrets, |it| {
+            it.spec.labels.get(CERTIFICATE_LABEL).is_some_and(|host| !is_of_dashboard(host))
+        });
         follow_table(&mut self.challenges, configs, |it| it.spec.labels.contains_key(CHALLENGE_LABEL));
     }
 
@@ -141,7 +152,10 @@ impl SharedStates {
         let (http_ingress, ingress_config) = (self.routed.clone(), self.ingress_config.clone());
         let mut ingress = SharedState { http_ingress, ingress_config, ..other.clone() };
         if !self.routed.is_empty() {
-            (ingress.certificates, ingress.challenges) = (self.certificates.clone(), self.challenges.clone());
+            ingress.certificates = self.certificates.clone();
+        }
+        if ingress.needs_router() {
+            ingress.challenges = self.challenges.clone();
         }
         let mut is_changed = false;
         for (old, new) in [(&mut self.ingress, ingress), (&mut self.other, other)] {

@@ -2,10 +2,8 @@
 //! exactly when a hostname has no current certificate and its backoff has elapsed, across leader changes.
 
 use super::{Cluster, Scenario};
-use crate::world::World;
-use gantry_model::node::NodeRole;
 use gantry_planner::Change;
-use gantry_planner::acme::{PlaceOrder, SERVER_LABEL, StoredCertificate, decide};
+use gantry_planner::acme::{PlaceOrder, StoredCertificate, decide};
 use gantry_resources::certificate::Certificate;
 use std::collections::BTreeMap;
 
@@ -119,30 +117,5 @@ impl Scenario for Acme {
         if self.ordering.is_none() {
             self.ordering = due.into_iter().next().map(|order| order.host);
         }
-    }
-}
-
-#[test]
-fn a_new_server_replaces_certificates_only_when_all_managers_use_it() {
-    const STAGING: &str = "https://staging.test";
-    let hosts = [("a.test".to_owned(), String::new())].into();
-    let stored = [StoredCertificate {
-        secret: "a".into(),
-        names: vec!["a.test".into()],
-        until: 4_000_000_000,
-        renewed: Some(3_000_000_000),
-        server: Some(SERVER.into()),
-    }];
-    let settings = Certificate { server: STAGING.into(), has_dns_provider: false };
-    let mut world = World::new(2);
-    for (follower, orders) in [(SERVER, 0), (STAGING, 1)] {
-        for (number, server) in [(1, STAGING), (2, follower)] {
-            world.change_node(number, |node| {
-                node.spec.role = NodeRole::Manager;
-                node.description.engine.labels.insert(SERVER_LABEL.to_owned(), server.to_owned());
-            });
-        }
-        let (_, due) = decide(&world.state, &hosts, &stored, &settings, &mut world.ids, world.now);
-        assert_eq!(due.len(), orders);
     }
 }

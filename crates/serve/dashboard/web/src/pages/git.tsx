@@ -1,7 +1,7 @@
 // Git repositories: their settings, deployments and previews.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { act, get, type Json } from "../api";
+import { act, get, read, type Json } from "../api";
 import { formatEnv, parseEnv } from "../env-file";
 import { ApplicationLink, Remove } from "../everywhere";
 import { base64, ensureCluster, items } from "../form";
@@ -159,6 +159,24 @@ function Fields({ spec }: { spec?: Json }) {
   );
 }
 
+/** The inputs for the fields that the manager names in its errors. */
+const INPUTS: Record<string, string> = {
+  URL: "url", Branch: "branch", Tag: "tag", Commit: "commit", HostKey: "host-key", MaxSize: "max-size", BuildMemory: "build-memory", Directory: "directory",
+  Provider: "provider", APIURL: "api", Variables: "variables", "Previews.Variables": "preview-variables", "Previews.Addons": "addons", "Previews.Allow": "allow",
+  "Previews.Forks": "forks", "Previews.Domain": "domain", "Previews.Branches": "previews", "Previews.TTLSeconds": "ttl", "Previews.Max": "max",
+};
+
+/** Has the browser show an error at its input, until the next edit. */
+function markField(form: HTMLFormElement, error: string): void {
+  const [, field = "", reason = ""] = /: ([A-Z][\w.]+): (.*)/s.exec(error) ?? [];
+  const input = form.elements.namedItem(INPUTS[field] ?? "") as HTMLInputElement | null;
+  if (!input) return;
+  input.closest("details")?.setAttribute("open", "");
+  input.setCustomValidity(reason);
+  input.reportValidity();
+  form.addEventListener("input", () => input.setCustomValidity(""), { once: true });
+}
+
 function Settings({ stored, then }: { stored?: Json; then: (name: string) => void }) {
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
@@ -177,7 +195,10 @@ function Settings({ stored, then }: { stored?: Json; then: (name: string) => voi
       form.querySelectorAll<HTMLInputElement>("[type=password]").forEach((input) => (input.value = ""));
       form.querySelectorAll<HTMLTextAreaElement>("[data-secret]").forEach((area) => (area.value = withoutValues(parseEnv(area.value))));
       then(name);
-    }, (reason: Error) => setError(reason.message));
+    }, (reason: Error) => {
+      setError(reason.message);
+      markField(form, reason.message);
+    });
     setBusy(false);
   };
   return (
@@ -233,7 +254,7 @@ function Connection({ stored: { Metadata: { Name: name }, Spec: spec, Status: st
       ["Deploys as", spec.User],
       ["Deploy key", spec.DeployKey && <code>{spec.DeployKey}</code>],
       ["Host key", spec.DeployKey && <code>{spec.HostKey || status?.KnownHosts}</code>],
-      ["Webhook", spec.WebhookSecret && <><code>/webhooks/{name}</code> at the dashboard's address ({status?.Webhooks ?? 0} received)</>],
+      ["Webhook", spec.WebhookSecret && <><WebhookUrl name={name} /> ({status?.Webhooks ?? 0} received)</>],
     ]} />
   );
 }
@@ -308,4 +329,10 @@ function Repositories() {
 export default function Git() {
   const name = route.value[1];
   return name ? <Repository key={name} name={name} /> : <Repositories />;
+}
+
+function WebhookUrl({ name }: { name: string }) {
+  const [hosts] = usePolled((signal) => read("here", "ListDashboardHosts", {}, signal), 30_000);
+  const hostname = hosts?.[0]?.Hostname;
+  return hostname ? <code>https://{hostname}/webhooks/{name}</code> : <><code>/webhooks/{name}</code> at the dashboard's address</>;
 }

@@ -68,8 +68,8 @@ function Certificates() {
     title: "Add a certificate", verb: "Add", text: "Gantry serves it for the hostnames that it covers.",
     fields: {
       name: { label: "Name", isRequired: true },
-      chain: { label: "Certificate chain (PEM)", type: "lines", isRequired: true },
-      key: { label: "Private key (PEM)", type: "lines", isRequired: true },
+      chain: { label: "Certificate chain (PEM)", type: "lines", isRequired: true, errors: /certificate chain/ },
+      key: { label: "Private key (PEM)", type: "lines", isRequired: true, errors: /private key/ },
     },
     command: ({ name }) => `cat site.crt site.key | gantry secret create --label ${CERTIFICATE}= ${quoted(name || "NAME")} -`,
     run: ({ name, chain, key }) => {
@@ -90,7 +90,7 @@ function Certificates() {
   return (
     <Card title="Certificates" aside={<button type="button" onClick={add}>Add certificate</button>}>
       <Trouble text={error} />
-      {(rows || !error) && <List label="certificates" none="No certificates. Set `acme-email` to order them automatically." head={["Name", "Source", "Valid", "Modified", "Problem", "Actions"]} rows={rows} />}
+      {(rows || !error) && <List label="certificates" none="No certificates. To order them automatically, set the ACME account on the Setup page." head={["Name", "Source", "Valid", "Modified", "Problem", "Actions"]} rows={rows} />}
     </Card>
   );
 }

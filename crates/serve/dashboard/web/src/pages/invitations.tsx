@@ -11,7 +11,8 @@ import { ago, dateTime } from "../words";
 const EVERYTHING = "Everything";
 
 /** Returns the address for other people. This one may be the local end of `gantry dashboard`. */
-function sharedOrigin(): string | undefined {
+function sharedOrigin(hostname: string | undefined): string | undefined {
+  if (hostname) return `https://${hostname}`;
   const isLocal = ["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
   const permanent = [...nodes.value.values()].find((node) => node.Dashboard && node.State === "ready")?.Dashboard;
   return isLocal ? permanent && new URL(permanent).origin : location.origin;
@@ -20,7 +21,8 @@ function sharedOrigin(): string | undefined {
 export function Invitations() {
   const [all, error, again] = usePolled((signal) => read("here", "ListInvitations", {}, signal), 10_000);
   const [issued, setIssued] = useState("");
-  const origin = sharedOrigin();
+  const [hosts] = usePolled((signal) => read("here", "ListDashboardHosts", {}, signal), 30_000);
+  const origin = sharedOrigin(hosts?.find((one) => one.CertificateUntil && !one.WebhooksOnly)?.Hostname);
   const invite = async () => {
     const [roles, teams] = await Promise.all([read("here", "ListRoles", {}), read("here", "ListTeams", {})]);
     const applications = [...new Set([...services.value.values()].map((service) => service.Application))].filter(Boolean).sort();
@@ -47,7 +49,7 @@ export function Invitations() {
         <div role="status">
           <p>Send this link to the person now. It works once, and cannot be displayed again.</p>
           <Command text={`${origin ?? location.origin}/#invitation=${issued}`} />
-          {!origin && <p class="quiet">This address works only on your computer. Others need the dashboard at a permanent URL, or can run <code>gantry user invitation accept LINK NAME</code>.</p>}
+          {!origin && <p class="quiet">This address works only on your computer. Others need the dashboard at a hostname, from the Setup page, or can run <code>gantry user invitation accept LINK NAME</code>.</p>}
         </div>
       )}
       {(all || !error) && (

@@ -11,6 +11,7 @@ import { hide, Versions } from "../specification";
 import { ask, Card, Facts, List, Opener, Page, State, Trouble, usePolled } from "../ui";
 import { ago, bytes, many } from "../words";
 import { Happened, isAbout } from "./events";
+import { AddNode } from "./join";
 import { NodeState } from "./overview";
 
 export function Nodes() {
@@ -18,9 +19,9 @@ export function Nodes() {
   const loads = useLoads();
   const running = (node: Node) => (tasksByNode.value.get(node.ID) ?? []).filter((task) => task.State === "running").length;
   return (
-    <Page title="Nodes">
+    <Page title="Nodes" actions={<AddNode />}>
       <Card title={many(all.length, "node")}>
-        <List label="nodes" none="This node is not part of a cluster. Run `gantry swarm init` to create one."
+        <List label="nodes" none="This server is not part of a cluster."
           head={["Name", "State", "Role", "Tasks", "Address", "Load"]}
           rows={all.map((node) => ({
             key: node.ID,

@@ -20,11 +20,11 @@ export function Members({ service: { ID: id, Name: name } }: { service: Service 
   return (
     <Card title="Members">
       <Trouble text={error} />
-      <List label="members" none="No members yet." head={["Name", "State", "Role", "Node", "Address", "Message", "Actions"]}
+      <List label="members" none="No members yet." head={["Name", "State", "Role", "Lag", "Node", "Address", "Message", "Actions"]}
         rows={all?.map((member) => ({
           key: member.Name,
           text: `${member.Name} ${member.Role} ${member.Node}`,
-          cells: [member.Name, <State state={member.Ready ? "ready" : "not ready"} as={member.Ready ? "good" : "bad"} />, member.Role, member.Node, member.Address, member.Message,
+          cells: [member.Name, <State state={member.Ready ? "ready" : "not ready"} as={member.Ready ? "good" : "bad"} />, member.Role, member.Lag, member.Node, member.Address, member.Message,
             <button type="button" class="small danger" onClick={() => replace(member.Name)}>Replace</button>],
         }))} />
     </Card>

@@ -76,10 +76,10 @@ function askForDestination(old: BackupConfigInput | undefined, then: () => void)
     title: "Set the backup destination", verb: "Save",
     text: <p class="banner">Keep a copy of the password outside the cluster. Without it, no backup can be restored.</p>,
     fields: {
-      root: { label: "Destination", value: old?.Root, isRequired: true, hint: "A directory that all nodes share, or s3:https://HOST/BUCKET/PREFIX. Every node needs restic." },
-      schedule: { label: "Schedule", value: old?.Schedule, hint: "For the cluster state. By default, 0 3 * * *." },
-      password: { ...password, label: "Password", hint: "At least 20 random characters. For an existing destination, its password." },
-      repeated: { ...password, label: "Repeat the password" },
+      root: { label: "Destination", errors: /\bRoot:/, value: old?.Root, isRequired: true, hint: "A directory that all nodes share, or s3:https://HOST/BUCKET/PREFIX. Every node needs restic." },
+      schedule: { label: "Schedule", errors: /invalid backup schedule/, value: old?.Schedule, hint: "For the cluster state. By default, 0 3 * * *." },
+      password: { ...password, label: "Password", errors: /\bPassword:|wrong password/, hint: "At least 20 random characters. For an existing destination, its password." },
+      repeated: { ...password, label: "Repeat the password", errors: /do not match/ },
       id: { label: "S3 access key ID" },
       key: { label: "S3 secret access key", type: "password" },
       region: { label: "S3 region", hint: "Optional." },
@@ -104,7 +104,7 @@ function askForDestination(old: BackupConfigInput | undefined, then: () => void)
   });
 }
 
-function BackupDestination() {
+export function BackupDestination() {
   const isCluster = nodes.value.size > 0;
   const [all, , again] = usePolled(async (signal) => (isCluster ? read("here", "ListBackupConfigResources", {}, signal) : []), 10_000, isCluster);
   // Only administrators may read it.

@@ -103,6 +103,7 @@ export async function git(page, address) {
   await page.getByLabel("Repository URL").fill("file:///etc");
   await press(page, "Add and deploy");
   await see(page, "expected a URL");
+  await page.locator("[name=url]:invalid:focus").waitFor();
   await page.getByLabel("Repository URL").fill(source(address));
   await page.getByLabel("Branch", { exact: true }).fill("missing");
   await press(page, "Add and deploy");
