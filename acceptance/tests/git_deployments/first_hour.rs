@@ -46,7 +46,7 @@ fn first_hour(it: &Fixture) {
     ];
 
     // This is the only command on the server that changes anything.
-    let output = it.cli().ok(&format!("setup --address {}", nodes.address(1)));
+    let output = it.cli().ok("setup");
     let link = output.split_whitespace().find(|it| it.starts_with("https://")).expect("a link");
     browse_with_env("firstAdministrator", link, &variables);
     assert!(issuer(nodes, 1, "gantry.shop.example").expect("a certificate").contains("Pebble"));

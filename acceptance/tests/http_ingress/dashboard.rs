@@ -1,11 +1,13 @@
 //! The dashboard at a hostname of the ingress, and the temporary listener of `gantry setup`.
 
-use crate::http_ingress::certificates::{VALIDITY_SECS, pebble, save_root};
+use crate::http_ingress::certificates::{VALIDITY_SECS, issuer, pebble, save_root, write};
+use acceptance::children::ChildGuard;
 use acceptance::cluster::{WAIT_TIMEOUT, image};
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::{Value, json};
+use std::fs::File;
 use std::process::Command;
 
 pub const CASES: &[Case<Nodes>] = &[
@@ -43,7 +45,11 @@ fn hostname(nodes: &Nodes) {
     save_root(nodes);
     cli.ok(&format!("node demote {}", nodes.hostname(2)));
     assert!(curl(&[&format!("http://{}/", nodes.address(2))]).starts_with("000"), "a port is open too early");
-    cli.ok(&format!("ingress update --dashboard-hostname {HOST}"));
+    cli.ok(&format!("service create -d --name proxy --replicas 0 -p 443:80 {}", image(nodes)));
+    let set_hostname = format!("ingress update --dashboard-hostname {HOST}");
+    assert!(cli.fails(&set_hostname).err.contains("service proxy publishes port 443"));
+    cli.ok("service rm proxy");
+    cli.ok(&set_hostname);
     (1..=3).for_each(|node| await_status(nodes, node, "/", &[], "200 <!doctype html>"));
     assert!(request(nodes, 2, "/api/here/info", &[]).starts_with("401"));
 
@@ -81,12 +87,23 @@ fn hostname(nodes: &Nodes) {
     await_status(nodes, 2, "/", &[], "200");
     cli.ok(&format!("node promote {}", nodes.hostname(2)));
     await_status(nodes, 2, "/", &[], "200");
+
+    // A former hostname keeps its key to the managers, and its sessions from services.
+    cli.ok("ingress update --dashboard-hostname=");
+    wait::until("the proxy answers without the key", WAIT_TIMEOUT, || {
+        let issuer = issuer(nodes, 3, HOST)?;
+        wait::that(!issuer.contains("Pebble"), issuer)
+    });
+    let take = format!("service update -d --label-add gantry.http.host={HOST} greedy");
+    assert!(cli.fails(&take).err.contains("--dashboard-release"));
+    cli.ok(&format!("ingress update --dashboard-release {HOST}"));
+    cli.ok(&take);
 }
 
 fn setup(nodes: &Nodes) {
     let cli = nodes.cli(1);
     let open = || {
-        let output = cli.ok(&format!("setup --address {}", nodes.address(1)));
+        let output = cli.ok("setup");
         let link = output.split_whitespace().find(|it| it.starts_with("https://")).expect("a link");
         let (url, fragment) = link.split_once('#').expect("a token");
         (format!("{url}session"), fragment.split_once('=').expect("a token").1.to_owned(), output.clone())
@@ -137,6 +154,25 @@ fn setup(nodes: &Nodes) {
     let (url, token, _) = open();
     assert!(accept(&token, "eve").starts_with("403"));
     assert!(curl(&["-k", "--json", &json!({"Token": token}).to_string(), &url]).starts_with("200"));
+    let key = "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13";
+    let upgrade = format!(
+        "GET /live HTTP/1.1\r\nHost: a\r\n{header}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n{key}\r\n\r\n"
+    );
+    write(&nodes.path("upgrade"), &upgrade);
+    let mut client = Command::new("openssl");
+    client.args(["s_client", "-quiet", "-connect", &format!("{}:9320", nodes.address(1))]);
+    client
+        .stdin(File::open(nodes.path("upgrade")).expect("open"))
+        .stdout(File::create(nodes.path("live")).expect("create"));
+    let mut client = ChildGuard(vec![client.spawn().expect("run openssl")]);
+    wait::until("a WebSocket is open", WAIT_TIMEOUT, || {
+        let received =
+            String::from_utf8_lossy(&std::fs::read(nodes.path("live")).unwrap_or_default()).into_owned();
+        wait::that(received.starts_with("HTTP/1.1 101"), received)
+    });
     cli.ok("setup --close");
+    wait::until("the WebSocket is closed", WAIT_TIMEOUT, || {
+        wait::that(matches!(client.0[0].try_wait(), Ok(Some(_))), "it is open")
+    });
     assert!(curl(&["-k", &url]).starts_with("000"));
 }

@@ -89,19 +89,27 @@ pub struct DashboardConfig {
     /// The networks that may open the dashboard. The default is all of them. Webhooks are accepted from any
     /// address, so with an empty list the hostnames serve only those.
     pub allow: Vec<Subnet>,
+    /// Former hostnames, which no service may have, because browsers keep sessions by hostname. Their private
+    /// keys stay on the managers too. A write that removes a hostname with a certificate adds it here.
+    pub reserved: Vec<String>,
 }
 
 impl Default for DashboardConfig {
     fn default() -> Self {
         let allow = vec![Subnet::new(Ipv4Addr::UNSPECIFIED, 0), Subnet::new(Ipv6Addr::UNSPECIFIED, 0)];
-        Self { hostnames: Vec::new(), allow }
+        Self { hostnames: Vec::new(), allow, reserved: Vec::new() }
     }
 }
 
 impl DashboardConfig {
     /// Returns whether `host` is one of the hostnames.
     pub fn has(&self, host: &str) -> bool {
-        self.hostnames.iter().any(|own| own.eq_ignore_ascii_case(host))
+        self.hostnames.iter().any(|own| own.eq_ignore_ascii_case(host.trim_end_matches('.')))
+    }
+
+    /// Returns whether `host` is a current or a reserved hostname.
+    pub fn owns(&self, host: &str) -> bool {
+        self.has(host) || self.reserved.iter().any(|own| own.eq_ignore_ascii_case(host.trim_end_matches('.')))
     }
 
     /// Returns whether `client` may open the dashboard at its hostnames.

@@ -42,8 +42,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const CLEANUP_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
 /// Timeout for the ACME server to validate a hostname.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(90);
-/// Name of the secret that holds the ACME account credentials.
-const ACCOUNT_SECRET: &str = "gantry-acme-account";
+/// Name of the secret that holds the ACME account credentials. Only administrators can use its prefix.
+const ACCOUNT_SECRET: &str = "gantry.acme-account";
 const MAX_SECRET_NAME_LEN: usize = 64;
 
 /// An error from ordering a certificate.

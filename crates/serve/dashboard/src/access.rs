@@ -33,6 +33,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// The lifetime of a single-use login link, in seconds.
 const LINK_TTL_SECS: i64 = 10 * 60;
@@ -61,6 +62,10 @@ pub struct Session {
     pub principal: Principal,
     /// The signed token, or `None` for a session that is stored in the cluster.
     pub signed: Option<SignedToken>,
+    /// How the request has arrived.
+    pub way: AccessMode,
+    /// Canceled when the request's listener closes.
+    pub closed: CancellationToken,
 }
 
 impl Access {
@@ -241,10 +246,12 @@ impl Access {
         &self,
         dashboard: &Dashboard,
         audit_event: AuditEvent,
-        headers: &HeaderMap,
+        way: AccessMode,
+        request: &http::request::Parts,
     ) -> Result<Session, ApiError> {
+        let closed = request.extensions.get().cloned().unwrap_or_default();
         let refused = || ApiError::new(StatusCode::UNAUTHORIZED, "log in first");
-        let Some(token) = token(headers) else {
+        let Some(token) = token(&request.headers) else {
             // Every new page load starts without a session, so do not audit it.
             audit_event.keep_quiet();
             return Err(refused());
@@ -257,7 +264,7 @@ impl Access {
             // Reject API tokens, because logging out would delete a token that other software may depend on.
             let is_session = |id: &str| principal.policy.get::<Token>(id).is_some_and(|token| token.session);
             return match &principal.identity {
-                Identity::Token(id) if is_session(id) => Ok(Session { principal, signed: None }),
+                Identity::Token(id) if is_session(id) => Ok(Session { principal, signed: None, way, closed }),
                 _ => Err(ApiError::unauthorized(
                     "this token cannot be used because the dashboard accepts only session tokens. To get a \
                      login link, run `gantry dashboard`",
@@ -274,6 +281,8 @@ impl Access {
         Ok(Session {
             principal: Principal::new(&dashboard.authorizer, identity(&signed.holder), &by, audit_event)?,
             signed: Some(signed),
+            way,
+            closed,
         })
     }
 
@@ -294,7 +303,7 @@ impl Access {
         self.ended.send_replace(());
     }
 
-    /// Waits until the session expires or is revoked.
+    /// Waits until the session expires or is revoked, or its way to the dashboard is closed.
     pub async fn over(&self, dashboard: &Dashboard, session: &Session) {
         let mut ended = self.ended.subscribe();
         loop {
@@ -304,7 +313,13 @@ impl Access {
                 || policy
                     .as_ref()
                     .is_some_and(|policy| policy.permissions(identity, dashboard.cluster.now()).is_ok());
-            if !has_rights || session.signed.as_ref().is_some_and(|signed| !self.stands(dashboard, signed)) {
+            let is_shut_out = session.closed.is_cancelled()
+                || session.way == AccessMode::Hostname
+                    && !crate::hostname::allows(dashboard, session.principal.audit_event.source);
+            if is_shut_out
+                || !has_rights
+                || session.signed.as_ref().is_some_and(|signed| !self.stands(dashboard, signed))
+            {
                 return;
             }
             tokio::select! {

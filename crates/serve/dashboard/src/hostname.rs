@@ -31,6 +31,9 @@ struct Server {
     dashboard: Arc<Dashboard>,
     router: Router,
     limiter: Arc<ConnectionLimiter>,
+    /// For clients that may only send webhooks, so that they cannot crowd out the others.
+    webhook_limiter: Arc<ConnectionLimiter>,
+    relay_limiter: Arc<ConnectionLimiter>,
     tls: Tls,
     /// Has no fallback, so that nobody gets used to typing a password after a browser's warning.
     certificates: Arc<Certificates>,
@@ -56,6 +59,8 @@ pub fn listen(
         dashboard: Arc::clone(dashboard),
         router: crate::router(Arc::clone(dashboard), AccessMode::Hostname),
         limiter: crate::limiter(),
+        webhook_limiter: crate::limiter(),
+        relay_limiter: ConnectionLimiter::new(4 * crate::MAX_CONNECTIONS, crate::MAX_CONNECTIONS_PER_ADDRESS),
         tls: Tls::new(Arc::clone(&certificates) as _)?,
         certificates,
         secrets: Mutex::default(),
@@ -78,8 +83,15 @@ impl Server {
     async fn serve(&self, mut stream: UnixStream) -> io::Result<()> {
         let (header, client) =
             tokio::time::timeout(crate::HEADER_READ_TIMEOUT, read_header(&mut stream)).await??;
-        let _permit =
-            self.limiter.try_acquire(Some(client_key(client))).ok_or(io::ErrorKind::QuotaExceeded)?;
+        let limiter = if allows(&self.dashboard, Source::Address(client)) {
+            &self.limiter
+        } else {
+            &self.webhook_limiter
+        };
+        // A worker does not know the allowed networks, and takes more than a manager would.
+        let limiter =
+            if self.dashboard.cluster.known_state().is_some() { limiter } else { &self.relay_limiter };
+        let _permit = limiter.try_acquire(Some(client_key(client))).ok_or(io::ErrorKind::QuotaExceeded)?;
         let Some(state) = self.dashboard.cluster.known_state() else {
             let opened = self.dashboard.cluster.open_stream_to_manager(DASHBOARD_STREAM).await;
             let mut manager = opened.map_err(io::Error::other)?;
@@ -124,6 +136,12 @@ async fn read_header(stream: &mut UnixStream) -> io::Result<(Vec<u8>, IpAddr)> {
     }
 }
 
+/// Returns whether a client may open the dashboard at its hostnames.
+pub fn allows(dashboard: &Dashboard, source: Source) -> bool {
+    let config = dashboard.cluster.known_state().and_then(|state| ingress_config(&state));
+    matches!(source, Source::Address(client) if config.is_some_and(|it| it.dashboard.allows(client)))
+}
+
 /// Refuses requests to a hostname from outside the allowed networks. This checks each request, so that a
 /// change also applies to open connections.
 pub async fn restrict(
@@ -132,11 +150,7 @@ pub async fn restrict(
     request: Request,
     next: Next,
 ) -> Reply {
-    let is_allowed = |client| {
-        let config = site.dashboard.cluster.known_state().and_then(|state| ingress_config(&state));
-        config.is_some_and(|config| config.dashboard.allows(client))
-    };
-    if site.way == AccessMode::Hostname && !matches!(source, Source::Address(client) if is_allowed(client)) {
+    if site.way == AccessMode::Hostname && !allows(&site.dashboard, source) {
         return Err(ApiError::forbidden(format!("the dashboard is not available from {source}")));
     }
     Ok(next.run(request).await)

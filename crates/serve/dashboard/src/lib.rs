@@ -167,21 +167,17 @@ async fn audit_request(
 }
 
 /// Requires a valid session, and attaches it to the request.
-async fn guard(
-    State(site): State<Site>,
-    audit_event: AuditEvent,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    match site.dashboard.access.allow(&site.dashboard, audit_event.clone(), request.headers()).await {
+async fn guard(State(site): State<Site>, audit_event: AuditEvent, request: Request, next: Next) -> Response {
+    let (mut head, body) = request.into_parts();
+    match site.dashboard.access.allow(&site.dashboard, audit_event.clone(), site.way, &head).await {
         Ok(session) => {
             let may_change_settings =
                 || session.principal.may(&Operation::on_all(Verb::Update, Kind::Setting));
             if site.way == AccessMode::Hostname && may_change_settings() {
                 site.dashboard.setup.close().await;
             }
-            request.extensions_mut().insert(session);
-            next.run(request).await
+            head.extensions.insert(session);
+            next.run(Request::from_parts(head, body)).await
         }
         Err(error) => {
             credentials::count_unauthenticated(&site.dashboard.authorizer, &audit_event);
@@ -258,7 +254,8 @@ fn limiter() -> Arc<ConnectionLimiter> {
 
 /// Accepts and serves connections until `stop` is canceled, which also closes them.
 async fn accept(mut listener: TcpListener, tls: Option<Tls>, router: Router, stop: CancellationToken) {
-    let limiter = limiter();
+    // WebSockets outlive their HTTP connection, so they watch the token themselves.
+    let (limiter, router) = (limiter(), router.layer(Extension(stop.clone())));
     while let Some((connection, address)) = stop.run_until_cancelled(Listener::accept(&mut listener)).await {
         let peer = address.ip().to_canonical();
         let Some(permit) = limiter.try_acquire(Some(client_key(peer))) else {

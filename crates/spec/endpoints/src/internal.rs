@@ -17,7 +17,7 @@ endpoints! {
     /// listener and its token.
     OpenSetup: POST "/gantry/dashboard/setup" {
         /// The IP address to listen on. The default is all of them.
-        address: String,
+        address: Option<String>,
         /// The TCP port. The default is 9320.
         port: Option<i64>,
     } -> 200 Json<SetupListener>;

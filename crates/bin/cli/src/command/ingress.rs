@@ -107,6 +107,9 @@ pub struct Update {
     /// serve only webhooks
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     dashboard_allow: Option<Vec<String>>,
+    /// Let services use a former hostname of the dashboard
+    #[arg(long, value_name = "NAME")]
+    dashboard_release: Vec<String>,
 }
 
 impl Ingress {
@@ -178,6 +181,10 @@ impl Update {
             config.dashboard.hostnames =
                 list.iter().filter(|it| !it.is_empty()).map(|it| it.trim().to_ascii_lowercase()).collect();
         }
+        config
+            .dashboard
+            .reserved
+            .retain(|host| !self.dashboard_release.iter().any(|it| it.eq_ignore_ascii_case(host)));
         match self.dashboard_allow {
             Some(list) if list == ["all"] => config.dashboard.allow = DashboardConfig::default().allow,
             Some(list) => config.dashboard.allow = networks("--dashboard-allow", &list)?,

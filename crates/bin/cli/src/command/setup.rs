@@ -28,10 +28,7 @@ pub async fn run(Arguments { address, port, close }: Arguments, context: &Contex
         return context.client.call(CloseSetup {}).await;
     }
     ensure_cluster(context).await?;
-    let request = OpenSetup {
-        address: address.map(|it| it.to_string()).unwrap_or_default(),
-        port: port.map(i64::from),
-    };
+    let request = OpenSetup { address: address.map(|it| it.to_string()), port: port.map(i64::from) };
     let SetupListener { address, fingerprint, token } = context.client.call(request).await?;
     let (purpose, fragment) = match token {
         Some(token) => ("to create the first administrator", format!("setup={token}")),

@@ -1,6 +1,7 @@
 //! Parser for `daemon.json`. The file accepts the same settings as the command line and uses Docker's key
 //! names.
 
+use super::error::require;
 use super::{FLAG_ONLY, SettingsError, key, parse};
 use clap::{Arg, Command};
 use serde_json::{Map, Value};
@@ -36,6 +37,11 @@ pub(super) fn read(
     for (name, value) in
         settings.iter().filter(|(it, _)| *it != "proxies" && !FLAG_ONLY.contains(&it.as_str()))
     {
+        require(
+            !matches!(name.as_str(), "acme-email" | "acme-server"),
+            "acme-email and acme-server are cluster settings. Remove them from the configuration file, and run \
+             `gantry ingress update --acme-email ADDRESS`",
+        )?;
         // dockerd still accepts the singular of this key.
         let wanted = if name == "host-gateway-ip" { "host-gateway-ips" } else { name };
         let has_key =

@@ -12,6 +12,7 @@ use gantry_model::node::Node;
 use gantry_model::overlay::Transport;
 use gantry_model::ports::{CLUSTER, FORMATION, PROBE, RELAY, VXLAN, WAKE, WIREGUARD};
 use gantry_model::service::{PortConfig, PublishMode, ServiceSpec};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// Checks that a service with this spec may start to publish `port`.
@@ -59,6 +60,17 @@ pub fn check(state: &State, spec: &ServiceSpec, port: &PortConfig) -> Result<(),
         );
     }
     Ok(())
+}
+
+/// Returns a service that publishes a port of HTTP ingress, and that port.
+pub fn ingress_port_in_use(state: &State) -> Option<(&str, u16)> {
+    let listeners = BTreeSet::from_iter(
+        state.nodes().iter().flat_map(|it| &it.description.engine.http_ingress_listeners),
+    );
+    state.persistent_services().find_map(|service| {
+        let port = service.spec.ports().iter().find(|port| listeners.iter().any(|it| takes(port, **it)))?;
+        Some((service.spec.name.as_str(), port.published_port))
+    })
 }
 
 /// Returns what the cluster uses a port for. These ports are reserved on a single node too, which may become

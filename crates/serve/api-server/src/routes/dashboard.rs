@@ -58,9 +58,8 @@ async fn open_setup(
     if matches!(principal.identity, Identity::Socket(_)) {
         return Err(gantry_dashboard::closed_to_sockets());
     }
-    let ip = (!address.is_empty()).then(|| address.parse()).transpose();
-    let ip = ip
-        .map_err(|_| ApiError::bad_request(format!("invalid address {address:?}: expected an IP address")))?;
+    let ip = address.map(|it| it.parse()).transpose();
+    let ip = ip.map_err(|_| ApiError::bad_request("invalid address: expected an IP address"))?;
     let port = port.map_or(Ok(gantry_model::ports::SETUP), u16::try_from);
     let port = port.map_err(|_| ApiError::bad_request("invalid port: expected a number up to 65535"))?;
     // The settings and the first user need a manager.

@@ -47,6 +47,9 @@ async fn check(
     if !body.constraints.is_empty() && !state.nodes().iter().any(|node| is_ingress_node(&body, node)) {
         warnings.push(format!("no node meets {}, so no route is served", body.constraints.join(" and ")));
     }
+    if let Some(host) = body.dashboard.hostnames.first().filter(|_| !body.constraints.is_empty()) {
+        warnings.push(format!("{host} must lead to a node that meets {}", body.constraints.join(" and ")));
+    }
     if body.acme.directory().is_none() {
         let stored = std::cell::LazyCell::new(|| certificates(&state));
         let uncovered = body.dashboard.hostnames.iter().filter(|host| acme::served(&stored, host).is_none());
@@ -57,8 +60,21 @@ async fn check(
     Ok(IngressCheck { invalid_middlewares, warnings })
 }
 
-/// Rejects a configuration that the reverse proxies could not apply, or that would lock out `client`.
-pub(super) fn validate(state: &State, client: Source, resource: &RawResource) -> Result<(), ApiError> {
+/// Rejects a configuration that the reverse proxies could not apply, or that would lock out `client`. Reserves
+/// the hostnames that the dashboard gives up.
+pub(super) fn admit(state: &State, client: Source, resource: &mut RawResource) -> Result<(), ApiError> {
+    let mut config = validate(state, client, resource)?;
+    let (old, new) = (&ingress_config(state).unwrap_or_default().dashboard, &mut config.dashboard);
+    // Without a certificate, nobody has logged in there.
+    let was_served = |host: &str| acme::served(&certificates(state), host).is_some();
+    let removed = Vec::from_iter(old.hostnames.iter().filter(|it| !new.owns(it) && was_served(it)).cloned());
+    new.reserved.extend(removed);
+    new.reserved.retain(|host| !new.hostnames.contains(host));
+    *resource = resource.with_spec(&config);
+    Ok(())
+}
+
+fn validate(state: &State, client: Source, resource: &RawResource) -> Result<IngressConfig, ApiError> {
     let invalid = |reason: String| {
         ApiError::bad_request(format!("invalid {} {}: {reason}", IngressConfig::NOUN, resource.metadata.name))
     };
@@ -77,6 +93,12 @@ pub(super) fn validate(state: &State, client: Source, resource: &RawResource) ->
         )));
     }
     for host in new.hostnames.iter().filter(|host| !old.has(host)) {
+        if let Some((service, port)) = gantry_planner::reserved_ports::ingress_port_in_use(state) {
+            return Err(invalid(format!(
+                "Dashboard.Hostnames: service {service} publishes port {port}, which the dashboard needs. Give \
+                 the service a hostname instead"
+            )));
+        }
         if let Some(service) = gantry_auth::admission::http_ingress::service_with_hostname(state, host) {
             return Err(invalid(format!("Dashboard.Hostnames: service {service} has the hostname {host}")));
         }
@@ -87,7 +109,7 @@ pub(super) fn validate(state: &State, client: Source, resource: &RawResource) ->
     }
     match named.check_shared().0.pop_first() {
         Some((name, reason)) => Err(invalid(format!("Middlewares.{name}: {reason}"))),
-        None => Ok(()),
+        None => Ok(config),
     }
 }
 

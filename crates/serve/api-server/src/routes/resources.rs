@@ -178,7 +178,7 @@ async fn put(
         require_for_resource(&principal, verb, kind, &resource.metadata)?;
     }
     if kind.name == IngressConfig::KIND {
-        super::ingress_config::validate(&state, principal.audit_event.source, &resource)?;
+        super::ingress_config::admit(&state, principal.audit_event.source, &mut resource)?;
     }
     if kind.name == Silence::KIND
         && let Some(spec) = resource.spec.as_object_mut()

@@ -5,6 +5,7 @@ use super::Admission;
 use crate::resource::Resource;
 use gantry_http_server::ApiError;
 use gantry_model::http_ingress::{HttpIngressService, all_labels};
+use gantry_model::ingress_config::DashboardConfig;
 use gantry_model::service::{Service, ServiceSpec, UpdateState};
 use gantry_model::team::team_of;
 use gantry_planner::assignment::ingress_config;
@@ -71,13 +72,16 @@ fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
 
 /// Refuses the hostnames of the dashboard, for which no service gets requests.
 pub(super) fn check_not_dashboard(state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
-    let Some(config) = ingress_config(state).filter(|it| !it.dashboard.hostnames.is_empty()) else {
-        return Ok(());
-    };
-    match hosts_of(spec).iter().find(|host| config.dashboard.has(host)) {
-        Some(host) => {
+    let has_names = |it: &DashboardConfig| !(it.hostnames.is_empty() && it.reserved.is_empty());
+    let Some(config) = ingress_config(state).filter(|it| has_names(&it.dashboard)) else { return Ok(()) };
+    match hosts_of(spec).iter().find(|host| config.dashboard.owns(host)) {
+        Some(host) if config.dashboard.has(host) => {
             Err(ApiError::conflict(format!("the dashboard has the hostname {host}. Choose another one")))
         }
+        Some(host) => Err(ApiError::conflict(format!(
+            "the dashboard had the hostname {host}, so browsers may still hold sessions for it. Choose another \
+             one, or have an administrator run `gantry ingress update --dashboard-release {host}`"
+        ))),
         None => Ok(()),
     }
 }

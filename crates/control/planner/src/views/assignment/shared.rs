@@ -134,7 +134,7 @@ impl SharedStates {
 
     fn follow_data(&mut self, secrets: &[Changed<'_, Secret>], configs: &[Changed<'_, Config>]) {
         let is_of_dashboard =
-            |host: &str| self.ingress_config.as_ref().is_some_and(|it| it.dashboard.has(host));
+            |host: &str| self.ingress_config.as_ref().is_some_and(|it| it.dashboard.owns(host));
         follow_table(&mut self.certificates, secrets, |it| {
             it.spec.labels.get(CERTIFICATE_LABEL).is_some_and(|host| !is_of_dashboard(host))
         });
