@@ -26,14 +26,24 @@ interface Form<Name extends string> extends Pick<Question, "title" | "text" | "v
   run: (values: Record<Name, string>, say: (words: string) => void) => unknown;
 }
 
+/** The start of the API's errors about a field: `invalid KIND NAME: FIELD: `. */
+const ABOUT_FIELD = /^invalid [^:]+: ([A-Z][\w.]*): /;
+
 /** Returns the only field that an error is about. */
 function blame<Name extends string>(message: string, all: [Name, Field][], values: Record<Name, string>): Name | undefined {
-  const words = message.split(/[\s"'`]+/).map((word) => word.replace(/[.,:;]$/, ""));
-  const isQuoted = (name: Name) => lines(values[name]).some((line) => line.length > 1 && (words.includes(line) || message.includes(`"${line}"`)));
+  const [start = "", key] = ABOUT_FIELD.exec(message) ?? [];
+  const reason = message.slice(start.length);
+  const words = reason.split(/[\s"'`]+/).map((word) => word.replace(/[.,:;]$/, ""));
+  const isQuoted = (name: Name) => lines(values[name]).some((line) => line.length > 1 && (words.includes(line) || reason.includes(`"${line}"`)));
   const shown = all.filter(([, field]) => !field.isHidden);
-  const matched = shown.filter(([, field]) => field.errors?.test(message));
-  const found = matched.length > 0 ? matched : shown.filter(([name, field]) => !field.options && isQuoted(name));
-  return found.length === 1 ? found[0]?.[0] : undefined;
+  const candidates = [
+    shown.filter(([, field]) => field.errors?.test(message)),
+    shown.filter(([name]) => name.toLowerCase() === key?.toLowerCase()),
+    // An object's name is in most errors, whichever field is wrong.
+    shown.filter(([name, field]) => !field.options && isQuoted(name) && (name !== "name" || /\bname\b|exists|in use/.test(reason))),
+  ];
+  const found = candidates.find((fields) => fields.length > 0);
+  return found?.length === 1 ? found[0]?.[0] : undefined;
 }
 
 /** Opens a dialog with the given fields. If `run` throws, it stays open and shows the error, if possible at its field. */
@@ -55,7 +65,7 @@ export function askForm<Name extends string>({ fields, command, run, ...rest }: 
         {options ? <select {...common}>{options.map((option) => <option key={option}>{option}</option>)}</select>
           : type === "lines" ? <textarea {...common} rows={Math.min(8, Math.max(2, values[name].split("\n").length))} spellcheck={false} />
           : <input {...common} {...inputType(type)} pattern={pattern} min={0} step="any" autocomplete={type === "password" ? "new-password" : "off"} spellcheck={false} />}
-        {isInvalid && <p id={`error-${name}`} class="error" role="alert">{error}</p>}
+        {isInvalid && <p id={`error-${name}`} class="error" role="alert">{error.replace(ABOUT_FIELD, "")}</p>}
         {hint && <small id={`hint-${name}`} class="quiet">{hint}</small>}
       </div>
     );

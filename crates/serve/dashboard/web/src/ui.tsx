@@ -268,6 +268,7 @@ function Dialog({ question: own }: { question: Question }) {
   const [progress, setProgress] = useState("");
   const [, setEdits] = useState(0);
   useEffect(() => dialog.current?.showModal(), []);
+  useEffect(() => void dialog.current?.querySelector("[role=alert]")?.scrollIntoView({ block: "nearest" }), [error]);
   const submit = async (event: Event) => {
     event.preventDefault();
     setBusy(true);

@@ -1,6 +1,6 @@
 // Notification channels: their settings, tests and last deliveries.
 
-import { act, get, read } from "../api";
+import { act, get, noSystem, read } from "../api";
 import { Remove } from "../everywhere";
 import { askForm, base64, ensureCluster, type Field, items } from "../form";
 import type { ChannelResource, ChannelTypeInput as ChannelType } from "../schema";
@@ -120,7 +120,7 @@ export default function Channels() {
     <Page title="Notifications" actions={add}>
       <Trouble text={error} />
       <Card title="Channels">
-        <List label="channels" none="No channels. Nobody is told when something breaks." head={["Name", "Type", "Receives", "Last delivery", "Actions"]} rows={rows} />
+        <List label="channels" none={noSystem.value ? "No channels. Those of the whole cluster are not shown to you." : "No channels. Nobody is told when something breaks."} head={["Name", "Type", "Receives", "Last delivery", "Actions"]} rows={rows} />
       </Card>
     </Page>
   );

@@ -2,6 +2,7 @@
 
 import { act, get } from "../api";
 import { askForm } from "../form";
+import { useIsAdministrator } from "../may";
 import { ask, Command, Opener } from "../ui";
 
 async function showCommands(): Promise<void> {
@@ -27,14 +28,15 @@ async function begin(): Promise<void> {
     title: "Let other nodes join", verb: "Continue",
     text: "This opens TCP port 2377 on this server. Your applications keep running.",
     fields: {
-      address: { label: "Address of this server", isRequired: true, errors: /address/i, value: /^[\d.]+$/.test(location.hostname) ? location.hostname : "", hint: "The IP address at which the other nodes reach it, preferably in a private network." },
+      address: { label: "Address of this server", isRequired: true, errors: /./, value: /^[\d.]+$/.test(location.hostname) ? location.hostname : "", hint: "One of its own IP addresses that the other nodes can reach, preferably in a private network." },
     },
-    command: ({ address }) => `gantry swarm init --advertise-addr ${address || "ADDRESS"}`,
+    command: ({ address }) => `gantry swarm init --listen-addr ${address || "ADDRESS"}`,
     run: async ({ address }) => {
-      await act("here", "/swarm/init", { AdvertiseAddr: address.trim() });
+      // Listening there fails for a mistyped address, which no node could join.
+      await act("here", "/swarm/init", { AdvertiseAddr: address.trim(), ListenAddr: address.trim() });
       await showCommands();
     },
   });
 }
 
-export const AddNode = () => <Opener open={begin}>Add a node</Opener>;
+export const AddNode = () => (useIsAdministrator() ? <Opener open={begin}>Add a node</Opener> : null);

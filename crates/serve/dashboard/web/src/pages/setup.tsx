@@ -1,8 +1,10 @@
 // The settings that a new server needs, in the order in which to make them.
 
+import { useState } from "preact/hooks";
 import { act, get, goOnAt, read, type Json } from "../api";
 import { askForm, ensureCluster, items } from "../form";
 import { nodes } from "../live";
+import { useIsAdministrator } from "../may";
 import { to } from "../route";
 import { Card, Facts, List, Opener, Page, State, Trouble, usePolled } from "../ui";
 import { many, quoted } from "../words";
@@ -33,7 +35,7 @@ async function askForHostname(then: () => void): Promise<void> {
         label: "Dashboard hostname", value: old.join(", "), errors: /Dashboard\.Hostnames/,
         hint: `Point its DNS record at a manager, and open ports 80 and 443.${current.length > 0 ? ` ${current} stays until you remove it from another hostname.` : ""}`,
       },
-      access: { label: "Who may open the dashboard there", options: Object.values(ACCESS), value: accessOf(allowed), hint: "Webhooks are accepted from anywhere. With nobody, the dashboard needs SSH and `gantry dashboard`." },
+      access: { label: "Who may open the dashboard there", options: Object.values(ACCESS), value: accessOf(allowed), hint: "Webhooks are accepted from anywhere. With nobody, the dashboard needs SSH." },
       networks: { label: "Networks", value: accessOf(allowed) === ACCESS.some ? allowed.join(", ") : "", errors: /Dashboard\.Allow|network/, hint: "For example 192.0.2.0/24, 198.51.100.7." },
     },
     command: ({ email, server, hostnames, access, networks }) => {
@@ -44,7 +46,7 @@ async function askForHostname(then: () => void): Promise<void> {
     run: async ({ email, server, hostnames, access, networks }) => {
       if (access === ACCESS.some && items(networks).length === 0) throw new Error("Enter at least one network.");
       if (access === ACCESS.all && items(networks).length > 0) throw new Error(`These networks have no effect. Remove them, or choose "${ACCESS.some}".`);
-      const changed = { ACME: { Email: email.trim(), Server: server.trim() }, Dashboard: { Hostnames: hostnamesOf(hostnames), Allow: allowOf(access, networks) } };
+      const changed = { ACME: { Email: email.trim(), Server: server.trim() }, Dashboard: { ...spec.Dashboard, Hostnames: hostnamesOf(hostnames), Allow: allowOf(access, networks) } };
       await ensureCluster();
       await act("here", `${PATH}/default`, { Metadata: metadata, Spec: { ...spec, ...changed } }, "PUT");
       then();
@@ -56,11 +58,16 @@ function Https() {
   const [both, error, again] = usePolled((signal) => Promise.all([readConfig(signal), read("here", "ListDashboardHosts", {}, signal)]), 2_000);
   const [config, hosts] = both ?? [];
   const { ACME: acme, Dashboard: { Allow: allow = EVERYWHERE } = {} } = config?.Spec ?? {};
+  const [next, setNext] = useState("");
+  const continueAt = (name: string) => {
+    goOnAt(`https://${name}`);
+    setNext(name);
+  };
   // Removing the resource resets the backoff.
   const retry = (name: string) => act("here", `/gantry/resources/certificate/${name}`, undefined, "DELETE").then(again);
   return (
-    <Card title="HTTPS and the dashboard's hostname" aside={<Opener kind="main" open={() => askForHostname(again)}>Set up HTTPS</Opener>}>
-      <Trouble text={error} />
+    <Card title="HTTPS and the dashboard's hostname" aside={<Opener kind={acme?.Email ? undefined : "main"} open={() => askForHostname(again)}>Set up HTTPS</Opener>}>
+      {next && error ? <p class="banner">The dashboard is now at <a href={`https://${next}/`}>{next}</a>. You can close this tab.</p> : <Trouble text={error} />}
       {config && <Facts facts={[
         ["ACME account", acme?.Email ? `${acme.Email} at ${acme.Server || "Let's Encrypt"}` : "None, so no certificates are ordered."],
         ["Dashboard access", hosts?.length ? (accessOf(allow) === ACCESS.some ? allow.join(", ") : accessOf(allow)) : ""],
@@ -72,7 +79,7 @@ function Https() {
             key: name,
             cells: [name, <State state={isPending ? "pending" : problem ? "failed" : "ready"} />, problem || until(expiry ?? 0), <>
               {problem && !isPending && acme?.Email && <Opener kind="small" open={() => retry(name)}>Retry now</Opener>}
-              {expiry && !isClosed && name !== location.hostname && <button type="button" class="small main" onClick={() => goOnAt(`https://${name}`)}>Continue there</button>}
+              {expiry && !isClosed && name !== location.hostname && <button type="button" class="small main" onClick={() => continueAt(name)}>Continue there</button>}
             </>],
           };
         })} />}
@@ -90,6 +97,8 @@ function Notifications() {
 }
 
 export default function Setup() {
+  const isAdministrator = useIsAdministrator();
+  if (!isAdministrator) return <Page title="Setup"><p class="quiet">{isAdministrator === false ? "Only administrators can view and change these settings." : "Loading…"}</p></Page>;
   return (
     <Page title="Setup">
       <Https />

@@ -5,6 +5,7 @@ import { Curves, ofVolume } from "../chart";
 import { client, ContainerLink, NodeLink, Remove, useEverywhere } from "../everywhere";
 import { askForm, ensureCluster, LABELS, lines, nodeField, pair, wayOfNode as way } from "../form";
 import { lost, nodes, services } from "../live";
+import { useIsAdministrator } from "../may";
 import { to } from "../route";
 import type { BackupConfigInput } from "../schema";
 import { Fixed, settings } from "../specification";
@@ -80,8 +81,8 @@ function askForDestination(old: BackupConfigInput | undefined, then: () => void)
       schedule: { label: "Schedule", errors: /invalid backup schedule/, value: old?.Schedule, hint: "For the cluster state. By default, 0 3 * * *." },
       password: { ...password, label: "Password", errors: /\bPassword:|wrong password/, hint: "At least 20 random characters. For an existing destination, its password." },
       repeated: { ...password, label: "Repeat the password", errors: /do not match/ },
-      id: { label: "S3 access key ID" },
-      key: { label: "S3 secret access key", type: "password" },
+      id: { label: "S3 access key ID", errors: /Access Key Id/i },
+      key: { label: "S3 secret access key", type: "password", errors: /request signature/ },
       region: { label: "S3 region", hint: "Optional." },
       pruneId: { label: "S3 access key ID for pruning", hint: "Optional. Only managers get this key, so the other one needs no permission to delete backups." },
       pruneKey: { label: "S3 secret access key for pruning", type: "password" },
@@ -107,8 +108,8 @@ function askForDestination(old: BackupConfigInput | undefined, then: () => void)
 export function BackupDestination() {
   const isCluster = nodes.value.size > 0;
   const [all, , again] = usePolled(async (signal) => (isCluster ? read("here", "ListBackupConfigResources", {}, signal) : []), 10_000, isCluster);
-  // Only administrators may read it.
-  if (!all) return null;
+  const isAdministrator = useIsAdministrator();
+  if (!all || !isAdministrator) return null;
   const { Spec: spec, Status: status } = all.find((one) => one.Metadata.Name === "default") ?? {};
   return (
     <Card title="Backup destination" aside={<button type="button" onClick={() => askForDestination(spec, again)}>Set destination</button>}>

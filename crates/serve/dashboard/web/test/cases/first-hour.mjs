@@ -16,8 +16,8 @@ async function logIn(page, user, button = "Log in") {
 }
 
 /** Submits the open dialog, and expects an error at one field, which keeps its value. */
-async function refusedAt(page, label, fields, error) {
-  await fillIn(page, fields, "Save");
+async function refusedAt(page, label, fields, error, verb = "Save") {
+  await fillIn(page, fields, verb);
   const field = page.getByRole("dialog").getByLabel(label, { exact: true });
   await field.locator("..").getByRole("alert").filter({ hasText: error }).waitFor();
   check((await field.inputValue()) === fields[label] && (await field.getAttribute("aria-invalid")) === "true", `${label} is not marked`);
@@ -40,6 +40,7 @@ export async function firstAdministrator(first) {
   await screenshot(first, "setup");
   const [page] = await Promise.all([first.context().waitForEvent("page"), press(first, "Continue there")]);
   await see(page, "Logged in as ada");
+  await see(first, "You can close this tab");
 
   // The hostname in use stays when another one is set.
   await submit(page, "Set up HTTPS", { "Dashboard hostname": "typo.shop.example" }, "Save");
@@ -54,6 +55,7 @@ export async function firstAdministrator(first) {
   await submit(page, "Set destination", { Destination: env.DESTINATION, Password: PASSWORD, "Repeat the password": PASSWORD }, "Save");
   await page.locator(".facts").getByText(env.DESTINATION).waitFor();
   await press(page, "Add a node");
+  await refusedAt(page, "Address of this server", { "Address of this server": "192.0.2.99" }, "192.0.2.99", "Continue");
   await fillIn(page, { "Address of this server": env.SERVER }, "Continue");
   await see(page, new RegExp(`gantry swarm join --token SWMTKN-\\S+ ${env.SERVER}:2377`));
   await inspect(page, "the command that adds a node");
@@ -87,6 +89,9 @@ export async function firstColleague(page) {
   await new Promise((done) => slack.unref().listen(0, env.OUTSIDE, done));
   await logIn(page, "ada");
   await open(page, "Notifications");
+  await press(page, "Add ntfy");
+  await refusedAt(page, "Topic URL", { Name: "phone", "Topic URL": "ntfy.example.org/x" }, "expected a URL");
+  await press(page, "Cancel");
   await submit(page, "Add Slack", { Name: "ops", "Webhook URL": `http://${env.OUTSIDE}:${slack.address().port}/hook`, Deployments: "all" }, "Save");
   await open(page, "Access");
   await tab(page, "Invitations");
@@ -104,4 +109,6 @@ export async function firstColleague(page) {
   const message = await notified;
   check(message.includes("https://gantry.shop.example/#/timeline/shop"), message);
   slack.closeAllConnections();
+  await open(carol, "Setup");
+  await see(carol, "Only administrators");
 }
