@@ -340,7 +340,9 @@ impl<'a> Deployments<'a> {
             ));
         }
         // The errors of the steps that work on data have remedies of their own.
-        let has_remedy = ended.has_swapped || ended.stage == Stage::Snapshot || ended.stage.replaces_data();
+        let is_first = ended.release == Some(1);
+        let has_remedy =
+            is_first || ended.has_swapped || ended.stage == Stage::Snapshot || ended.stage.replaces_data();
         let remedy = ". Updates in progress will continue. To revert those updates, run `gantry rollback`";
         lines.extend((!ended.error.is_empty()).then(|| {
             format!("failed to deploy {}: {}{}", self.name, ended.error, if has_remedy { "" } else { remedy })

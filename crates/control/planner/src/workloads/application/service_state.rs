@@ -353,7 +353,7 @@ fn readiness(service: &Service) -> String {
     let Some(container) = &service.spec.task_template.container_spec else { return String::new() };
     let ports: Vec<String> = container.ready_ports.iter().map(ToString::to_string).collect();
     match container.healthcheck {
-        Some(_) => "its health check has not passed yet".to_owned(),
+        Some(_) => "its health check has not passed".to_owned(),
         None if ports.is_empty() => String::new(),
         None => format!("nothing is listening on port {} yet", ports.join(", ")),
     }
