@@ -96,7 +96,11 @@ fn hostname(nodes: &Nodes) {
     });
     let take = format!("service update -d --label-add gantry.http.host={HOST} greedy");
     assert!(cli.fails(&take).err.contains("--dashboard-release"));
-    cli.ok(&format!("ingress update --dashboard-release {HOST}"));
+    let response = curl(&["-k", "-H", &format!("Host: {HOST}"), &format!("https://{}/", nodes.address(3))]);
+    assert!(response.starts_with("410"), "the catch-all route got the request: {response}");
+    assert!(cli.fails("resource rm ingress-config default").err.contains("--dashboard-release"));
+    assert!(cli.fails("ingress update --dashboard-release other.example").err.contains("not a former"));
+    cli.ok(&format!("ingress update --dashboard-release {HOST}."));
     cli.ok(&take);
 }
 

@@ -190,7 +190,8 @@ pub struct HealthReport {
     /// The line `recoverable=FROM [UNTIL]`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recoverable: Option<RecoverablePeriod>,
-    /// The line `lag=SECONDS`, rounded down to one of a few steps, because each change is a write to the store.
+    /// The line `lag=SECONDS`, rounded down to one of a few steps, because each change is a write to the
+    /// store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
 }

@@ -141,6 +141,13 @@ impl ProxyRequest {
                 ),
             });
         }
+        // A wildcard or catch-all route would match a former hostname too.
+        if table.defaults.dashboard.owns(&host) {
+            return Err(LocalResponse::new(
+                StatusCode::GONE,
+                &format!("the dashboard is no longer at {host}"),
+            ));
+        }
         let wanted = self.find(table, &head, &host)?;
         if let Some(reason) = wanted.closed() {
             tracing::debug!(host, reason, "rejected a request for a disabled route");

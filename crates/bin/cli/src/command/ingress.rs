@@ -181,10 +181,15 @@ impl Update {
             config.dashboard.hostnames =
                 list.iter().filter(|it| !it.is_empty()).map(|it| it.trim().to_ascii_lowercase()).collect();
         }
-        config
-            .dashboard
-            .reserved
-            .retain(|host| !self.dashboard_release.iter().any(|it| it.eq_ignore_ascii_case(host)));
+        for host in &self.dashboard_release {
+            let (reserved, name) = (&mut config.dashboard.reserved, host.trim_end_matches('.'));
+            let Some(index) = reserved.iter().position(|it| it.eq_ignore_ascii_case(name)) else {
+                return Err(Error::invalid(format!(
+                    "--dashboard-release: {host} is not a former hostname of the dashboard. See `gantry ingress inspect`"
+                )));
+            };
+            reserved.remove(index);
+        }
         match self.dashboard_allow {
             Some(list) if list == ["all"] => config.dashboard.allow = DashboardConfig::default().allow,
             Some(list) => config.dashboard.allow = networks("--dashboard-allow", &list)?,

@@ -40,7 +40,8 @@ pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) ->
             .await?;
         return tokio::io::copy_bidirectional(&mut WriteTimeout::new(stream), &mut daemon).await.map(drop);
     }
-    let wanted = table.tcp(name).filter(|_| !is_dashboard).cloned();
+    let is_reserved = name.is_some_and(|name| table.defaults.dashboard.owns(name));
+    let wanted = table.tcp(name).filter(|_| !is_reserved).cloned();
     drop(table);
     let (read, write) = stream.into_split();
     let mut whole = tokio::io::join(io::Cursor::new(hello.bytes).chain(read), WriteTimeout::new(write));

@@ -60,8 +60,8 @@ async fn check(
     Ok(IngressCheck { invalid_middlewares, warnings })
 }
 
-/// Rejects a configuration that the reverse proxies could not apply, or that would lock out `client`. Reserves
-/// the hostnames that the dashboard gives up.
+/// Rejects a configuration that the reverse proxies could not apply, or that would lock out `client`.
+/// Reserves the hostnames that the dashboard gives up.
 pub(super) fn admit(state: &State, client: Source, resource: &mut RawResource) -> Result<(), ApiError> {
     let mut config = validate(state, client, resource)?;
     let (old, new) = (&ingress_config(state).unwrap_or_default().dashboard, &mut config.dashboard);
@@ -72,6 +72,18 @@ pub(super) fn admit(state: &State, client: Source, resource: &mut RawResource) -
     new.reserved.retain(|host| !new.hostnames.contains(host));
     *resource = resource.with_spec(&config);
     Ok(())
+}
+
+/// Refuses to remove the configuration while it keeps a hostname from services.
+pub(super) fn admit_removal(state: &State) -> Result<(), ApiError> {
+    let dashboard = &ingress_config(state).unwrap_or_default().dashboard;
+    match dashboard.hostnames.iter().chain(&dashboard.reserved).next() {
+        Some(host) => Err(ApiError::conflict(format!(
+            "cannot remove the ingress configuration, which reserves {host} for the dashboard. First run `gantry \
+             ingress update` with `--dashboard-hostname=`, and then with `--dashboard-release {host}`"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn validate(state: &State, client: Source, resource: &RawResource) -> Result<IngressConfig, ApiError> {

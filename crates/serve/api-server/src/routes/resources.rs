@@ -207,7 +207,11 @@ async fn remove(
     RemoveResource { kind, name }: RemoveResource,
 ) -> Result<(), ApiError> {
     let (kind, state) = (kinds::find(&kind).map_err(refused)?, state(&daemon).await?);
-    daemon.cluster.remove_resource(find(&principal, Verb::Delete, kind, &name, &state)?.key()).await?;
+    let key = find(&principal, Verb::Delete, kind, &name, &state)?.key();
+    if kind.name == IngressConfig::KIND {
+        super::ingress_config::admit_removal(&state)?;
+    }
+    daemon.cluster.remove_resource(key).await?;
     Ok(())
 }
 

@@ -248,7 +248,7 @@ fn clean(spec: &mut ServiceSpec) {
 async fn update(
     daemon: Shared,
     principal: Principal,
-    PinnedId(mut id): PinnedId,
+    PinnedId(id): PinnedId,
     call: RequestContext,
     JsonWithWarnings(mut spec, mut ignored): JsonWithWarnings<ServiceSpec>,
 ) -> Reply {
@@ -264,34 +264,31 @@ async fn update(
         Some("previous") => Rollback::Previous,
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
     };
-    let mut may_update = true;
-    if !call.is_own_client || !call.since(52) || !principal.policy.entries().is_empty() {
-        let old = daemon.cluster.service(&id).await?;
-        may_update = principal.may(&Resource::service(&old).operation(Verb::Update));
-        if !call.since(52) {
-            extensions::keep_swap(&mut spec, &old);
-        }
-        // A rollback ignores the spec.
-        if !call.is_own_client && rollback == Rollback::No {
-            ignored.extend(extensions::complete(&mut spec, &old)?);
-            // A user who may only restart the service must not change its image.
-            if may_update {
-                let resolve = |name: &str| daemon.images.resolve(name).ok().map(|id| id.to_string());
-                ignored.extend(extensions::follow_tag(&mut spec, &old, resolve));
-            }
-        }
-        match rollback {
-            Rollback::No => {
-                admission::service::write(&daemon.authorizer, &principal, &mut spec, Some(&old)).await?
-            }
-            Rollback::Previous => admission::service::roll_back(&daemon.authorizer, &principal, &old).await?,
-        }
-        // The admission decision holds only for this version of the service.
-        if !principal.is_unlimited() && !old.was_read_at(version(&call)?) {
-            return Err(gantry_cluster::Error::out_of_sequence().into());
-        }
-        id = old.id.to_string();
+    let old = daemon.cluster.service(&id).await?;
+    let may_update = principal.may(&Resource::service(&old).operation(Verb::Update));
+    if !call.since(52) {
+        extensions::keep_swap(&mut spec, &old);
     }
+    // A rollback ignores the spec.
+    if !call.is_own_client && rollback == Rollback::No {
+        ignored.extend(extensions::complete(&mut spec, &old)?);
+        // A user who may only restart the service must not change its image.
+        if may_update {
+            let resolve = |name: &str| daemon.images.resolve(name).ok().map(|id| id.to_string());
+            ignored.extend(extensions::follow_tag(&mut spec, &old, resolve));
+        }
+    }
+    match rollback {
+        Rollback::No => {
+            admission::service::write(&daemon.authorizer, &principal, &mut spec, Some(&old)).await?
+        }
+        Rollback::Previous => admission::service::roll_back(&daemon.authorizer, &principal, &old).await?,
+    }
+    // The admission decision holds only for this version of the service.
+    if !principal.is_unlimited() && !old.was_read_at(version(&call)?) {
+        return Err(gantry_cluster::Error::out_of_sequence().into());
+    }
+    let id = old.id.to_string();
     // A user who may only scale the service must not replace its registry credentials.
     if may_update {
         take_auth(&mut spec, &call);
