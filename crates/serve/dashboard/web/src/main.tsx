@@ -2,7 +2,7 @@
 
 import { signal } from "@preact/signals";
 import { render, type ComponentChild } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { ask, comeBack, enter, goOnAt, HANDOVER, isIn, leave, takeOver, visit } from "./api";
 import { lazy } from "./lazy";
 import { firing, follow, here, nodes, refreshStatus, silentSince } from "./live";
@@ -111,7 +111,8 @@ function Silence({ since }: { since: number }) {
 }
 
 function Frame() {
-  useEffect(follow, []);
+  // Before the first paint, because every page waits for this data.
+  useLayoutEffect(follow, []);
   usePolled(refreshStatus, 5_000, here.value);
   const [kind = ""] = route.value;
   const current = WITHIN[kind] ?? kind;

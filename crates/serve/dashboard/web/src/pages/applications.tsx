@@ -61,11 +61,14 @@ export function Applications() {
   const routes = Map.groupBy(useRoutes([...services.value.values()]), (route) => route.Service);
   const routesTo = (own: Service[]) => own.flatMap((service) => routes.get(service.Name) ?? []);
   const isStarted = useStarted();
-  const isOn = (name: string) => isStarted(of(name).own) || of(name).containers.some(({ container }) => container.State === "running");
-  const rows = [...names].sort(([a], [b]) => Number(isOn(b)) - Number(isOn(a)) || a.localeCompare(b)).map(([name, { own, containers }]) => ({
+  const applications = [...names].map(([name, { own, containers }]) => (
+    { name, own, containers, isOn: isStarted(own) || containers.some(({ container }) => container.State === "running") }
+  ));
+  const { compare } = new Intl.Collator();
+  const rows = applications.sort((a, b) => Number(b.isOn) - Number(a.isOn) || compare(a.name, b.name)).map(({ name, own, containers, isOn }) => ({
     key: name,
     text: [name, ...routesTo(own).map((route) => route.Route)].join(" "),
-    state: isOn(name) ? "started" : "stopped",
+    state: isOn ? "started" : "stopped",
     cells: [
       <a href={to("applications", name)}>{name}</a>,
       routesTo(own).length > 0 && <Addresses of={routesTo(own)} />,
