@@ -37,7 +37,12 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
     request.extensions_mut().insert(query.clone());
     let ignored = IgnoredFields::default();
     request.extensions_mut().insert(ignored.clone());
+    let client =
+        request.headers().get(header::USER_AGENT).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let skew =
+        version_skew(client, env!("CARGO_PKG_VERSION")).filter(|_| !matches!(&*path, "/_ping" | "/version"));
     let mut response = match checked {
+        _ if let Some(message) = skew => ApiError::bad_request(message).into_response(),
         Ok(_) if percent_encoding::percent_decode_str(&path).decode_utf8().is_err() => {
             ApiError::bad_request("invalid request path: it is not UTF-8").into_response()
         }
@@ -71,6 +76,25 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
         HeaderValue::from_static(concat!("Gantry/", env!("CARGO_PKG_VERSION"), " (linux)")),
     );
     response
+}
+
+/// Returns the error for one of Gantry's own clients that is more than one minor version from the `server`.
+/// Such a client could drop fields when it updates an object.
+fn version_skew(user_agent: &str, server: &str) -> Option<String> {
+    let client = user_agent.strip_prefix("Gantry-Client/")?;
+    let numbers = |version: &str| {
+        let mut parts = version.split('.').map(|it| it.parse::<u32>().ok());
+        parts.next()?.zip(parts.next()?)
+    };
+    let (own @ (major, minor), other) = (numbers(server)?, numbers(client)?);
+    let older = if other < own { "client" } else { "server" };
+    (major != other.0 || minor.abs_diff(other.1) > 1).then(|| {
+        format!(
+            "the client has version {}.{} and the server {major}.{minor}, but they may differ by only one minor \
+             version. Upgrade the {older}, or install the client of version {major}.{minor}",
+            other.0, other.1
+        )
+    })
 }
 
 /// Builds a `Warning` header (RFC 7234, 5.5) that lists ignored parameters or fields. As in Kubernetes, a
@@ -110,6 +134,17 @@ fn rewrite(uri: &Uri, path: &str) -> Result<Uri, http::uri::InvalidUri> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_may_differ_by_one_minor_version() {
+        let skew = |client: &str| version_skew(client, "1.4.2").unwrap_or_default();
+        for client in ["Gantry-Client/1.3.0", "Gantry-Client/1.5.9-beta.1", "Docker-Client/29.0.0", ""] {
+            assert_eq!(skew(client), "");
+        }
+        assert!(skew("Gantry-Client/1.2.0").contains("Upgrade the client"));
+        assert!(skew("Gantry-Client/1.6.0").contains("Upgrade the server"));
+        assert!(skew("Gantry-Client/2.4.2").contains("has version 2.4 and the server 1.4"));
+    }
 
     #[test]
     fn only_the_path_changes() {
