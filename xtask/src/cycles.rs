@@ -21,15 +21,27 @@ pub fn check(sources: &[(PathBuf, String)], broken: &mut Vec<String>) {
     for directory in roots.filter_map(|path| path.parent()).filter(|path| path.starts_with(&crates)) {
         let files =
             sources.iter().filter_map(|(path, text)| Some((path.strip_prefix(directory).ok()?, &**text)));
-        let graph = import_graph(&files.collect());
-        for cycle in cycles(&graph) {
-            let edges = cycle.iter().map(|module| {
-                let targets: Vec<&str> = graph[module].intersection(&cycle).map(String::as_str).collect();
-                format!("{module} -> {}", targets.join(", "))
-            });
-            let shown = directory.strip_prefix(root()).unwrap_or(directory).display();
-            broken.push(format!("{shown}: import cycle: {}", edges.collect::<Vec<_>>().join("; ")));
-        }
+        report(directory, &import_graph(&files.collect()), broken);
+    }
+    // The CLI's commands are most of their crate, so they are checked as if they were one.
+    let commands = crates.join("bin/cli/src/command");
+    let as_crate = sources.iter().filter_map(|(path, text)| {
+        let is_root = *path == commands.with_extension("rs");
+        let path = if is_root { Path::new("lib.rs") } else { path.strip_prefix(&commands).ok()? };
+        Some((path, text.replace("crate::", "outside::").replace("outside::command::", "crate::")))
+    });
+    let files = Vec::from_iter(as_crate);
+    report(&commands, &import_graph(&files.iter().map(|(path, text)| (*path, &**text)).collect()), broken);
+}
+
+fn report(directory: &Path, graph: &Graph, broken: &mut Vec<String>) {
+    for cycle in cycles(graph) {
+        let edges = cycle.iter().map(|module| {
+            let targets: Vec<&str> = graph[module].intersection(&cycle).map(String::as_str).collect();
+            format!("{module} -> {}", targets.join(", "))
+        });
+        let shown = directory.strip_prefix(root()).unwrap_or(directory).display();
+        broken.push(format!("{shown}: import cycle: {}", edges.collect::<Vec<_>>().join("; ")));
     }
 }
 

@@ -48,11 +48,12 @@ pub mod setup;
 pub mod status;
 pub mod swarm;
 pub mod system;
+pub mod tasks;
 pub mod timeline;
 pub mod volume;
 
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use clap::Subcommand;
 
 /// A top-level subcommand.
@@ -407,16 +408,6 @@ impl Command {
             Command::Wait(arguments) => container::wait::run(arguments, context).await,
         }
     }
-}
-
-/// Parses `words` as the command-line arguments `A`, so that one command can invoke another.
-pub fn parse<A: clap::Args>(words: Vec<String>) -> Result<A> {
-    let command = A::augment_args(clap::Command::new("gantry").no_binary_name(true).disable_help_flag(true));
-    let matches = command.try_get_matches_from(words);
-    let read = matches.and_then(|matches| A::from_arg_matches(&matches));
-    read.map_err(|error| {
-        Error::invalid(error.to_string().trim_start_matches("error: ").trim_end().to_owned())
-    })
 }
 
 /// Wrapper for parsing one command's arguments in tests.

@@ -166,6 +166,12 @@ pub fn line(text: &str) {
     out(&format!("{text}\n"));
 }
 
+/// Capitalizes the first letter of `text`.
+pub fn capital(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().map(|first| first.to_uppercase().chain(chars).collect()).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -492,8 +492,8 @@ mod tests {
     fn an_update_changes_only_the_given_settings() {
         let mut spec = GitRepository::default();
         let mut apply = |line: &str| {
-            let settings: Settings =
-                crate::command::parse(Vec::from_iter(line.split(' ').map(str::to_owned))).unwrap();
+            let crate::command::Line::<Settings> { arguments: settings } =
+                clap::Parser::parse_from(["update"].into_iter().chain(line.split(' ')));
             settings.apply(&mut spec).unwrap();
             spec.clone()
         };

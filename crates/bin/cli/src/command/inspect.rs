@@ -1,7 +1,6 @@
 //! `gantry inspect` and the `inspect` subcommand of each object type.
 
 use crate::client::{Call, Query, image_path, segment};
-use crate::command::container::path;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
@@ -100,7 +99,9 @@ const KINDS: [(Kind, &str); 11] = [
 /// Fetches one object. `details` requests container sizes or verbose network information.
 pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) -> Result<Value> {
     let call = match kind {
-        Kind::Container => Call::get(path(name, "/json")).query(Query::new().flag("size", details)),
+        Kind::Container => {
+            Call::get(format!("/containers/{}/json", segment(name))).query(Query::new().flag("size", details))
+        }
         Kind::Image => {
             return context
                 .client

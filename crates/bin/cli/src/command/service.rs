@@ -16,7 +16,6 @@ pub mod rm;
 pub mod rollout;
 pub mod scale;
 pub mod settings;
-pub mod tasks;
 pub mod update;
 
 use crate::context::Context;

@@ -43,6 +43,19 @@ pub struct Arguments {
     services: Vec<String>,
 }
 
+impl Arguments {
+    /// Selects all lines of `services`, including future ones.
+    pub fn following(services: Vec<String>, timestamps: bool, no_log_prefix: bool) -> Self {
+        Self {
+            no_log_prefix,
+            selection: Selection::following(timestamps),
+            index: None,
+            no_color: false,
+            services,
+        }
+    }
+}
+
 /// A container whose logs are printed.
 struct Writer {
     id: String,

@@ -2,7 +2,6 @@
 //! application keeps running.
 
 use super::logs;
-use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
@@ -67,9 +66,7 @@ impl Output {
         if services.is_empty() {
             return Err(Error::invalid("no services left to attach to"));
         }
-        let switches = [("--timestamps", self.timestamps), ("--no-log-prefix", self.no_log_prefix)];
-        let words = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(word, _)| word.to_owned());
-        parse(std::iter::once("--follow".to_owned()).chain(words).chain(services).collect())
+        Ok(logs::Arguments::following(services, self.timestamps, self.no_log_prefix))
     }
 
     /// Streams the logs of `services` until the command is interrupted or the application is removed.

@@ -9,7 +9,6 @@ use super::local_host::LocalHost;
 use super::{Files, images, single_container, up};
 use crate::client::{Call, Query, frames};
 use crate::command::image::{load, with_tag};
-use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::output_file::write_out;
@@ -190,10 +189,10 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
         error => error,
     })?;
     let missing = unpacked.missing_secrets(&project);
-    let mut words = vec![format!("--input={}", path.display())];
-    words.extend(arguments.quiet.then(|| "--quiet".to_owned()));
+    let images =
+        load::Arguments { input: Some(path.to_owned()), platform: Vec::new(), quiet: arguments.quiet };
     tokio::select! {
-        loaded = load::run(parse(words)?, context) => loaded?,
+        loaded = load::run(images, context) => loaded?,
         error = interrupted() => return Err(error),
     }
     let (name, dir) = unpacked.keep()?;

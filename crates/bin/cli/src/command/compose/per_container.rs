@@ -5,7 +5,6 @@ use super::containers::{self, Container, Nodes};
 use super::{Files, project, resources};
 use crate::client::{Call, Query};
 use crate::command::container::{cp, kill, pause, stats, top};
-use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -124,11 +123,11 @@ pub async fn copy(arguments: Copy, files: Files, context: &Context) -> Result<()
         let there = |path: &Option<String>, here: &String| {
             path.as_ref().map_or_else(|| here.clone(), |path| format!("{}:{path}", container.id))
         };
-        let switches = [("--archive", arguments.archive), ("--follow-link", arguments.follow_link)];
-        let mut words: Vec<String> =
-            switches.iter().filter(|(_, is_on)| *is_on).map(|(word, _)| (*word).to_owned()).collect();
-        words.extend([there(&ends.0, &arguments.source), there(&ends.1, &arguments.destination)]);
-        cp::run(parse(words)?, &container.node).await?;
+        let (source, destination) =
+            (there(&ends.0, &arguments.source), there(&ends.1, &arguments.destination));
+        let (archive, follow_link) = (arguments.archive, arguments.follow_link);
+        cp::run(cp::Arguments { archive, follow_link, quiet: false, source, destination }, &container.node)
+            .await?;
     }
     Ok(())
 }
@@ -149,7 +148,7 @@ async fn found(name: &str, service: &str, all: bool, context: &Context) -> Resul
 pub async fn top(arguments: Services, files: Files, context: &Context) -> Result<()> {
     for (name, container) in of_services(files, &arguments.services, context).await? {
         table::line(&name);
-        top::run(parse(vec![container.id])?, &container.node).await?;
+        top::run(top::Arguments { container_and_options: vec![container.id] }, &container.node).await?;
         table::line("");
     }
     Ok(())
@@ -176,7 +175,7 @@ pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<
 /// Pauses the services' containers.
 pub async fn pause(arguments: Services, files: Files, context: &Context) -> Result<()> {
     for (_, container) in of_services(files, &arguments.services, context).await? {
-        pause::run("/pause", parse(vec![container.id])?, &container.node).await?;
+        pause::run("/pause", pause::Arguments { containers: vec![container.id] }, &container.node).await?;
     }
     Ok(())
 }
@@ -184,7 +183,7 @@ pub async fn pause(arguments: Services, files: Files, context: &Context) -> Resu
 /// Unpauses the services' containers.
 pub async fn unpause(arguments: Services, files: Files, context: &Context) -> Result<()> {
     for (_, container) in of_services(files, &arguments.services, context).await? {
-        pause::run("/unpause", parse(vec![container.id])?, &container.node).await?;
+        pause::run("/unpause", pause::Arguments { containers: vec![container.id] }, &container.node).await?;
     }
     Ok(())
 }
@@ -195,8 +194,11 @@ pub async fn kill(arguments: Kill, files: Files, context: &Context) -> Result<()
         resources::remove_orphans(&files.clone().load(Vec::new(), context).await?, context).await?;
     }
     for (_, container) in of_services(files, &arguments.services, context).await? {
-        kill::run(parse(vec![format!("--signal={}", arguments.signal), container.id])?, &container.node)
-            .await?;
+        kill::run(
+            kill::Arguments { signal: Some(arguments.signal.clone()), containers: vec![container.id] },
+            &container.node,
+        )
+        .await?;
     }
     Ok(())
 }

@@ -4,7 +4,6 @@ use super::unsupported::refuse;
 use super::{Files, images, preview};
 use crate::command::build::subrequest::Subrequest;
 use crate::command::image::push;
-use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
@@ -190,9 +189,8 @@ pub async fn push(arguments: Push, files: Files, context: &Context) -> Result<()
         .flatten()
         .collect();
     let push = async |image: &String| {
-        let words =
-            context.is_quiet.then(|| "--quiet".to_owned()).into_iter().chain([image.clone()]).collect();
-        let pushed = async { push::run(parse(words)?, context).await };
+        let options = push::Arguments { quiet: context.is_quiet, image: image.clone(), ..Default::default() };
+        let pushed = push::run(options, context);
         pushed.await.map_err(|error| ImageError { image: image.clone(), error })
     };
     all(images.into_iter(), push, arguments.ignore_push_failures).await

@@ -5,7 +5,7 @@ use super::{Files, resources, up};
 use crate::client::Query;
 use crate::command::container::settings::Settings;
 use crate::command::container::{path, run};
-use crate::command::{job, parse};
+use crate::command::job;
 use crate::context::Context;
 use crate::error::{Error, Result, start_status};
 use crate::session::{self, Streams};
@@ -19,7 +19,7 @@ use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer};
 use gantry_endpoints::images::PullServiceImage;
 use gantry_model::pull_auth::PullAuth;
 use gantry_model::secret::ENVIRONMENT_DIR;
-use gantry_model::service::{FileTarget, PublishMode, ServiceSpec};
+use gantry_model::service::{FileTarget, PortConfig, PublishMode, ServiceSpec};
 use gantry_resources::application::{LABEL_DIR, stored_dependencies};
 use gantry_resources::release::Release;
 use std::collections::BTreeMap;
@@ -142,8 +142,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     let is_interactive =
         !arguments.detach && !arguments.no_tty && stdin_is_terminal() && stdout_is_terminal();
-    let words = arguments.words(&spec, command, is_interactive);
-    let settings: Settings = parse::<run::Arguments>(words)?.into_settings();
+    let settings = arguments.settings(&spec, command, is_interactive);
     let container = settings.request(!arguments.detach)?;
     // A secret variable would take precedence over the one that the user has set.
     if let Some(container) = &mut spec.task_template.container_spec {
@@ -322,63 +321,51 @@ impl Arguments {
             || [&self.entrypoint, &self.user, &self.workdir, &self.name].iter().any(|it| it.is_some())
     }
 
-    /// Converts the flags to `gantry run` arguments.
-    fn words(&self, spec: &ServiceSpec, command: &[String], is_interactive: bool) -> Vec<String> {
-        let switches = [("--detach", self.detach), ("--rm", self.rm), ("--tty", is_interactive)];
-        let mut words: Vec<String> =
-            switches.iter().filter(|(_, is_on)| *is_on).map(|(word, _)| (*word).to_owned()).collect();
-        if !self.detach {
-            words.push("--interactive".to_owned());
+    /// Converts the flags to those of `gantry run`.
+    fn settings(&self, spec: &ServiceSpec, command: &[String], is_interactive: bool) -> Settings {
+        let is_published =
+            |port: &&PortConfig| port.publish_mode == PublishMode::Ingress || port.published_port > 0;
+        let ports = spec.ports().iter().filter(|port| self.service_ports && is_published(port)).map(|port| {
+            let host = match port.host_ip {
+                Some(ip) => std::net::SocketAddr::new(ip, port.published_port).to_string(),
+                None => port.published_port.to_string(),
+            };
+            format!("{host}:{}/{}", port.target_port, port.protocol)
+        });
+        let image = spec.task_template.container_spec.as_ref().map(|spec| spec.image.clone());
+        Settings {
+            rm: self.rm,
+            tty: is_interactive,
+            interactive: !self.detach,
+            env: self.env.clone(),
+            env_file: self.env_from_file.iter().map(Into::into).collect(),
+            cap_add: self.cap_add.clone(),
+            cap_drop: self.cap_drop.clone(),
+            label: [&self.label[..], &["com.docker.compose.oneoff=True".to_owned()]].concat(),
+            publish: self.publish.iter().cloned().chain(ports).collect(),
+            volume: self.volume.clone(),
+            entrypoint: self.entrypoint.clone(),
+            user: self.user.clone().unwrap_or_default(),
+            workdir: self.workdir.clone().unwrap_or_default(),
+            restart: "no".to_owned(),
+            image_and_command: [&[image.unwrap_or_default()], command].concat(),
+            ..Settings::default()
         }
-        let lists = [
-            ("env", &self.env),
-            ("env-file", &self.env_from_file),
-            ("cap-add", &self.cap_add),
-            ("cap-drop", &self.cap_drop),
-            ("label", &self.label),
-            ("publish", &self.publish),
-            ("volume", &self.volume),
-        ];
-        for (name, values) in lists {
-            words.extend(values.iter().map(|value| format!("--{name}={value}")));
-        }
-        let texts = [("entrypoint", &self.entrypoint), ("user", &self.user), ("workdir", &self.workdir)];
-        words.extend(texts.iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?))));
-        if self.service_ports {
-            let ports = spec
-                .ports()
-                .iter()
-                .filter(|port| port.publish_mode == PublishMode::Ingress || port.published_port > 0);
-            words.extend(ports.map(|port| {
-                let host = match port.host_ip {
-                    Some(ip) => std::net::SocketAddr::new(ip, port.published_port).to_string(),
-                    None => port.published_port.to_string(),
-                };
-                format!("--publish={host}:{}/{}", port.target_port, port.protocol)
-            }));
-        }
-        words.push("--label=com.docker.compose.oneoff=True".to_owned());
-        words.push(
-            spec.task_template.container_spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default(),
-        );
-        words.extend_from_slice(command);
-        words
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::Line;
 
     #[test]
     fn service_ports_keep_their_host_address() {
         let ports = ["127.0.0.1", "::1", ""]
             .map(|ip| serde_json::json!({"TargetPort": 80, "PublishedPort": 8080, "GantryHostIP": ip}));
         let spec = serde_json::from_value(serde_json::json!({"EndpointSpec": {"Ports": ports}})).unwrap();
-        let arguments: Arguments =
-            crate::command::parse(vec!["--service-ports".into(), "web".into()]).unwrap();
-        let words = arguments.words(&spec, &[], false);
-        let published: Vec<_> = words.iter().filter_map(|word| word.strip_prefix("--publish=")).collect();
+        let Line::<Arguments> { arguments } = clap::Parser::parse_from(["run", "--service-ports", "web"]);
+        let published = arguments.settings(&spec, &[], false).publish;
         assert_eq!(published, ["127.0.0.1:8080:80/tcp", "[::1]:8080:80/tcp", "8080:80/tcp"]);
     }
 }

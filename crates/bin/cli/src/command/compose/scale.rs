@@ -28,5 +28,5 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         None => text.clone(),
     };
     let scales = arguments.scales.iter().map(scale).collect();
-    scale::run(crate::command::parse::<scale::Arguments>(scales)?, context).await
+    scale::run(scale::Arguments { detach: false, scales }, context).await
 }

@@ -19,17 +19,17 @@ use tokio_util::io::SyncIoBridge;
 pub struct Arguments {
     /// Archive mode (copy all uid/gid information)
     #[arg(short, long)]
-    archive: bool,
+    pub archive: bool,
     /// Always follow symlinks in SRC_PATH
     #[arg(short = 'L', long)]
-    follow_link: bool,
+    pub follow_link: bool,
     /// Suppress progress output during copy
     #[arg(short, long)]
-    quiet: bool,
+    pub quiet: bool,
     /// CONTAINER:SRC_PATH, SRC_PATH, or - for a tar archive on STDIN
-    source: String,
+    pub source: String,
     /// DEST_PATH, CONTAINER:DEST_PATH, or - for a tar archive on STDOUT
-    destination: String,
+    pub destination: String,
 }
 
 /// Splits `container:path`. The container is `None` for a host path.

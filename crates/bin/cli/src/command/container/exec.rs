@@ -12,38 +12,38 @@ use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecStartBody};
 use std::path::PathBuf;
 
 /// Arguments of `gantry exec`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Arguments {
     /// Detached mode: run command in the background
     #[arg(short, long)]
-    detach: bool,
+    pub detach: bool,
     /// Override the key sequence for detaching a container
     #[arg(long)]
-    detach_keys: Option<String>,
+    pub detach_keys: Option<String>,
     /// Set environment variables
     #[arg(short, long)]
-    env: Vec<String>,
+    pub env: Vec<String>,
     /// Read in a file of environment variables
     #[arg(long)]
-    env_file: Vec<PathBuf>,
+    pub env_file: Vec<PathBuf>,
     /// Keep STDIN open even if not attached
     #[arg(short, long)]
-    interactive: bool,
+    pub interactive: bool,
     /// Give extended privileges to the command
     #[arg(long)]
-    privileged: bool,
+    pub privileged: bool,
     /// Allocate a pseudo-TTY
     #[arg(short, long)]
-    tty: bool,
+    pub tty: bool,
     /// Username or UID (format: "<name|uid>[:<group|gid>]")
     #[arg(short, long, default_value_t)]
-    user: String,
+    pub user: String,
     /// Working directory inside the container
     #[arg(short, long, default_value_t)]
-    workdir: String,
+    pub workdir: String,
     /// Container name or ID, followed by the command and its arguments
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_name = "CONTAINER COMMAND [ARG...]")]
-    container_and_command: Vec<String>,
+    pub container_and_command: Vec<String>,
 }
 
 /// Runs a command in a container and propagates its exit status.

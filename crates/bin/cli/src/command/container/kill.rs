@@ -12,10 +12,10 @@ use clap::Args;
 pub struct Arguments {
     /// Signal to send to the container
     #[arg(short, long)]
-    signal: Option<String>,
+    pub signal: Option<String>,
     /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
-    containers: Vec<String>,
+    pub containers: Vec<String>,
 }
 
 /// Signals each container.

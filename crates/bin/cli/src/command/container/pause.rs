@@ -12,7 +12,7 @@ use clap::Args;
 pub struct Arguments {
     /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
-    containers: Vec<String>,
+    pub containers: Vec<String>,
 }
 
 /// Sends the request `action`, which is `/pause` or `/unpause`, for each container.

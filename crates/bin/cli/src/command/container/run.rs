@@ -116,10 +116,3 @@ pub async fn wait(id: &str, removed: bool, context: &Context) -> Result<JoinHand
         serde_json::from_slice(&body.to_bytes()).map_err(|source| Error::Answer { operation, source })
     }))
 }
-
-impl Arguments {
-    /// Consumes the arguments and returns the flags shared with `create`.
-    pub fn into_settings(self) -> Settings {
-        self.settings
-    }
-}

@@ -15,220 +15,220 @@ use std::path::PathBuf;
 pub struct Settings {
     /// Add a custom host-to-IP mapping (host:ip)
     #[arg(long)]
-    add_host: Vec<String>,
+    pub add_host: Vec<String>,
     /// Add an annotation to the container (passed through to the OCI runtime)
     #[arg(long)]
-    annotation: Vec<String>,
+    pub annotation: Vec<String>,
     /// Attach to STDIN, STDOUT or STDERR
     #[arg(short, long)]
     pub attach: Vec<String>,
     /// Block IO (relative weight), between 10 and 1000, or 0 to disable
     #[arg(long, default_value_t)]
-    blkio_weight: u16,
+    pub blkio_weight: u16,
     /// Block IO weight (relative device weight)
     #[arg(long)]
-    blkio_weight_device: Vec<String>,
+    pub blkio_weight_device: Vec<String>,
     /// Add Linux capabilities
     #[arg(long)]
-    cap_add: Vec<String>,
+    pub cap_add: Vec<String>,
     /// Drop Linux capabilities
     #[arg(long)]
-    cap_drop: Vec<String>,
+    pub cap_drop: Vec<String>,
     /// Optional parent cgroup for the container
     #[arg(long, default_value_t)]
-    cgroup_parent: String,
+    pub cgroup_parent: String,
     /// Cgroup namespace to use (host|private)
     #[arg(long, default_value_t)]
-    cgroupns: String,
+    pub cgroupns: String,
     /// Write the container ID to the file
     #[arg(long)]
     pub cidfile: Option<PathBuf>,
     /// Limit CPU CFS (Completely Fair Scheduler) period
     #[arg(long, default_value_t)]
-    cpu_period: i64,
+    pub cpu_period: i64,
     /// Limit CPU CFS (Completely Fair Scheduler) quota
     #[arg(long, default_value_t, allow_hyphen_values = true)]
-    cpu_quota: i64,
+    pub cpu_quota: i64,
     /// Limit CPU real-time period in microseconds
     #[arg(long, default_value_t)]
-    cpu_rt_period: i64,
+    pub cpu_rt_period: i64,
     /// Limit CPU real-time runtime in microseconds
     #[arg(long, default_value_t)]
-    cpu_rt_runtime: i64,
+    pub cpu_rt_runtime: i64,
     /// CPU shares (relative weight)
     #[arg(short, long, default_value_t)]
-    cpu_shares: i64,
+    pub cpu_shares: i64,
     /// Number of CPUs
     #[arg(long)]
-    cpus: Option<String>,
+    pub cpus: Option<String>,
     /// CPUs in which to allow execution (0-3, 0,1)
     #[arg(long, default_value_t)]
-    cpuset_cpus: String,
+    pub cpuset_cpus: String,
     /// MEMs in which to allow execution (0-3, 0,1)
     #[arg(long, default_value_t)]
-    cpuset_mems: String,
+    pub cpuset_mems: String,
     /// Add a host device to the container
     #[arg(long)]
-    device: Vec<String>,
+    pub device: Vec<String>,
     /// Add a rule to the cgroup allowed devices list
     #[arg(long)]
-    device_cgroup_rule: Vec<String>,
+    pub device_cgroup_rule: Vec<String>,
     /// Limit read rate (bytes per second) from a device
     #[arg(long)]
-    device_read_bps: Vec<String>,
+    pub device_read_bps: Vec<String>,
     /// Limit read rate (IO per second) from a device
     #[arg(long)]
-    device_read_iops: Vec<String>,
+    pub device_read_iops: Vec<String>,
     /// Limit write rate (bytes per second) to a device
     #[arg(long)]
-    device_write_bps: Vec<String>,
+    pub device_write_bps: Vec<String>,
     /// Limit write rate (IO per second) to a device
     #[arg(long)]
-    device_write_iops: Vec<String>,
+    pub device_write_iops: Vec<String>,
     /// Set custom DNS servers
     #[arg(long)]
-    dns: Vec<String>,
+    pub dns: Vec<String>,
     /// Set DNS options
     #[arg(long, alias = "dns-opt")]
-    dns_option: Vec<String>,
+    pub dns_option: Vec<String>,
     /// Set custom DNS search domains
     #[arg(long)]
-    dns_search: Vec<String>,
+    pub dns_search: Vec<String>,
     /// Skip image verification (accepted for compatibility; has no effect)
     #[arg(long, hide = true, action = clap::ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    disable_content_trust: bool,
+    pub disable_content_trust: bool,
     /// Container NIS domain name
     #[arg(long, default_value_t)]
-    domainname: String,
+    pub domainname: String,
     /// Overwrite the default ENTRYPOINT of the image
     #[arg(long)]
-    entrypoint: Option<String>,
+    pub entrypoint: Option<String>,
     /// Set environment variables
     #[arg(short, long)]
-    env: Vec<String>,
+    pub env: Vec<String>,
     /// Read in a file of environment variables
     #[arg(long)]
-    env_file: Vec<PathBuf>,
+    pub env_file: Vec<PathBuf>,
     /// Expose a port or a range of ports
     #[arg(long)]
-    expose: Vec<String>,
+    pub expose: Vec<String>,
     /// GPU devices to add to the container ('all' to pass all GPUs)
     #[arg(long)]
-    gpus: Option<String>,
+    pub gpus: Option<String>,
     /// Add additional groups to join
     #[arg(long)]
-    group_add: Vec<String>,
+    pub group_add: Vec<String>,
     /// Command to run to check health
     #[arg(long)]
-    health_cmd: Option<String>,
+    pub health_cmd: Option<String>,
     /// Time between running the check (ms|s|m|h)
     #[arg(long, value_name = "DURATION")]
-    health_interval: Option<String>,
+    pub health_interval: Option<String>,
     /// Consecutive failures needed to report unhealthy
     #[arg(long)]
-    health_retries: Option<i64>,
+    pub health_retries: Option<i64>,
     /// Time between running the check during the start period (ms|s|m|h)
     #[arg(long, value_name = "DURATION")]
-    health_start_interval: Option<String>,
+    pub health_start_interval: Option<String>,
     /// Start period for the container to initialize before starting health-retries countdown
     #[arg(long, value_name = "DURATION")]
-    health_start_period: Option<String>,
+    pub health_start_period: Option<String>,
     /// Maximum time to allow one check to run (ms|s|m|h)
     #[arg(long, value_name = "DURATION")]
-    health_timeout: Option<String>,
+    pub health_timeout: Option<String>,
     /// Container host name
     #[arg(short = 'h', long, default_value_t)]
-    hostname: String,
+    pub hostname: String,
     /// Run an init inside the container that forwards signals and reaps processes
     #[arg(long)]
-    init: bool,
+    pub init: bool,
     /// Keep STDIN open even if not attached
     #[arg(short, long)]
     pub interactive: bool,
     /// IPv4 address (e.g., 172.30.100.104)
     #[arg(long, default_value_t)]
-    ip: String,
+    pub ip: String,
     /// IPv6 address (e.g., 2001:db8::33)
     #[arg(long, default_value_t)]
-    ip6: String,
+    pub ip6: String,
     /// IPC mode to use
     #[arg(long, default_value_t)]
-    ipc: String,
+    pub ipc: String,
     /// Container isolation technology
     #[arg(long, default_value_t)]
-    isolation: String,
+    pub isolation: String,
     /// Set meta data on a container
     #[arg(short, long)]
-    label: Vec<String>,
+    pub label: Vec<String>,
     /// Read in a line delimited file of labels
     #[arg(long)]
-    label_file: Vec<PathBuf>,
+    pub label_file: Vec<PathBuf>,
     /// Add link to another container
     #[arg(long)]
-    link: Vec<String>,
+    pub link: Vec<String>,
     /// Container IPv4/IPv6 link-local addresses
     #[arg(long)]
-    link_local_ip: Vec<String>,
+    pub link_local_ip: Vec<String>,
     /// Logging driver for the container
     #[arg(long, default_value_t)]
-    log_driver: String,
+    pub log_driver: String,
     /// Log driver options
     #[arg(long)]
-    log_opt: Vec<String>,
+    pub log_opt: Vec<String>,
     /// Container MAC address (e.g., 92:d0:c6:0a:29:33)
     #[arg(long, default_value_t)]
-    mac_address: String,
+    pub mac_address: String,
     /// Memory limit
     #[arg(short, long)]
-    memory: Option<String>,
+    pub memory: Option<String>,
     /// Memory soft limit
     #[arg(long)]
-    memory_reservation: Option<String>,
+    pub memory_reservation: Option<String>,
     /// Swap limit equal to memory plus swap: '-1' to enable unlimited swap
     #[arg(long, allow_hyphen_values = true)]
-    memory_swap: Option<String>,
+    pub memory_swap: Option<String>,
     /// Tune container memory swappiness (0 to 100)
     #[arg(long, allow_hyphen_values = true)]
-    memory_swappiness: Option<i64>,
+    pub memory_swappiness: Option<i64>,
     /// Attach a filesystem mount to the container
     #[arg(long)]
-    mount: Vec<String>,
+    pub mount: Vec<String>,
     /// Assign a name to the container
     #[arg(long)]
     pub name: Option<String>,
     /// Connect a container to a network
     #[arg(long, alias = "net")]
-    network: Vec<String>,
+    pub network: Vec<String>,
     /// Add network-scoped alias for the container
     #[arg(long, alias = "net-alias")]
-    network_alias: Vec<String>,
+    pub network_alias: Vec<String>,
     /// Disable any container-specified HEALTHCHECK
     #[arg(long)]
-    no_healthcheck: bool,
+    pub no_healthcheck: bool,
     /// Disable OOM Killer
     #[arg(long)]
-    oom_kill_disable: bool,
+    pub oom_kill_disable: bool,
     /// Tune host's OOM preferences (-1000 to 1000)
     #[arg(long, default_value_t, allow_hyphen_values = true)]
-    oom_score_adj: i32,
+    pub oom_score_adj: i32,
     /// PID namespace to use
     #[arg(long, default_value_t)]
-    pid: String,
+    pub pid: String,
     /// Tune container pids limit (set -1 for unlimited)
     #[arg(long, allow_hyphen_values = true)]
-    pids_limit: Option<i64>,
+    pub pids_limit: Option<i64>,
     /// Set platform if server is multi-platform capable
     #[arg(long)]
     pub platform: Option<String>,
     /// Give extended privileges to this container
     #[arg(long)]
-    privileged: bool,
+    pub privileged: bool,
     /// Publish a container's port(s) to the host
     #[arg(short, long)]
-    publish: Vec<String>,
+    pub publish: Vec<String>,
     /// Publish all exposed ports to random ports
     #[arg(short = 'P', long)]
-    publish_all: bool,
+    pub publish_all: bool,
     /// Pull image before running ("always", "missing", "never")
     #[arg(long, default_value = "missing")]
     pub pull: String,
@@ -237,67 +237,67 @@ pub struct Settings {
     pub quiet: bool,
     /// Mount the container's root filesystem as read only
     #[arg(long)]
-    read_only: bool,
+    pub read_only: bool,
     /// Restart policy to apply when a container exits
     #[arg(long, default_value = "no")]
-    restart: String,
+    pub restart: String,
     /// Automatically remove the container and its associated anonymous volumes when it exits
     #[arg(long)]
     pub rm: bool,
     /// Runtime to use for this container
     #[arg(long, default_value_t)]
-    runtime: String,
+    pub runtime: String,
     /// Security Options
     #[arg(long)]
-    security_opt: Vec<String>,
+    pub security_opt: Vec<String>,
     /// Size of /dev/shm
     #[arg(long)]
-    shm_size: Option<String>,
+    pub shm_size: Option<String>,
     /// Signal to stop the container
     #[arg(long)]
-    stop_signal: Option<String>,
+    pub stop_signal: Option<String>,
     /// Timeout (in seconds) to stop a container
     #[arg(long, allow_hyphen_values = true)]
-    stop_timeout: Option<i64>,
+    pub stop_timeout: Option<i64>,
     /// Storage driver options for the container
     #[arg(long)]
-    storage_opt: Vec<String>,
+    pub storage_opt: Vec<String>,
     /// Sysctl options
     #[arg(long)]
-    sysctl: Vec<String>,
+    pub sysctl: Vec<String>,
     /// Mount a tmpfs directory
     #[arg(long)]
-    tmpfs: Vec<String>,
+    pub tmpfs: Vec<String>,
     /// Allocate a pseudo-TTY
     #[arg(short, long)]
     pub tty: bool,
     /// Ulimit options
     #[arg(long)]
-    ulimit: Vec<String>,
+    pub ulimit: Vec<String>,
     /// Username or UID (format: <name|uid>[:<group|gid>])
     #[arg(short, long, default_value_t)]
-    user: String,
+    pub user: String,
     /// User namespace to use
     #[arg(long, default_value_t)]
-    userns: String,
+    pub userns: String,
     /// UTS namespace to use
     #[arg(long, default_value_t)]
-    uts: String,
+    pub uts: String,
     /// Bind mount a volume
     #[arg(short, long)]
-    volume: Vec<String>,
+    pub volume: Vec<String>,
     /// Optional volume driver for the container
     #[arg(long, default_value_t)]
-    volume_driver: String,
+    pub volume_driver: String,
     /// Mount volumes from the specified container(s)
     #[arg(long)]
-    volumes_from: Vec<String>,
+    pub volumes_from: Vec<String>,
     /// Working directory inside the container
     #[arg(short, long, default_value_t)]
-    workdir: String,
+    pub workdir: String,
     /// Image, followed by the command and its arguments
     #[arg(trailing_var_arg = true, required = true, value_name = "IMAGE [COMMAND] [ARG...]")]
-    image_and_command: Vec<String>,
+    pub image_and_command: Vec<String>,
 }
 
 impl Settings {

@@ -13,7 +13,7 @@ use gantry_api::container::TopResponse;
 pub struct Arguments {
     /// Container name or ID, followed by options for ps
     #[arg(required = true, trailing_var_arg = true, value_name = "CONTAINER [ps OPTIONS]")]
-    container_and_options: Vec<String>,
+    pub container_and_options: Vec<String>,
 }
 
 /// Prints a container's processes.

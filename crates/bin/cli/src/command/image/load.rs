@@ -12,13 +12,13 @@ use std::path::PathBuf;
 pub struct Arguments {
     /// Read from tar archive file, instead of STDIN
     #[arg(short, long, value_name = "FILE")]
-    input: Option<PathBuf>,
+    pub input: Option<PathBuf>,
     /// Load only the given platform variants, separated by commas (e.g., linux/amd64,linux/arm64)
     #[arg(long, value_delimiter = ',')]
-    platform: Vec<String>,
+    pub platform: Vec<String>,
     /// Suppress the load output
     #[arg(short, long)]
-    quiet: bool,
+    pub quiet: bool,
 }
 
 /// Loads images from an archive.

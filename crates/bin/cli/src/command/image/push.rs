@@ -11,23 +11,23 @@ use clap::Args;
 use gantry_model::reference::Reference;
 
 /// Arguments of `gantry push`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Arguments {
     /// Push all tags of an image to the repository
     #[arg(short, long)]
-    all_tags: bool,
+    pub all_tags: bool,
     /// Push a platform-specific manifest as a single-platform image
     #[arg(long)]
-    platform: Option<String>,
+    pub platform: Option<String>,
     /// Suppress verbose output
     #[arg(short, long)]
-    quiet: bool,
+    pub quiet: bool,
     /// Skip image signing (accepted for compatibility; has no effect)
     #[arg(long, hide = true, action = clap::ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    disable_content_trust: bool,
+    pub disable_content_trust: bool,
     /// Image reference
     #[arg(value_name = "NAME[:TAG]")]
-    image: String,
+    pub image: String,
 }
 
 /// Pushes an image.

@@ -1,11 +1,12 @@
 //! `gantry node inspect`
 
 use crate::command::inspect::{self, Kind, KindArgs};
-use crate::command::node::list::{availability, capital};
+use crate::command::node::list::availability;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
 use crate::table;
+use crate::table::capital;
 use crate::units;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use crate::command::settings::FilteredListing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
-use crate::table::{List, ListOptions};
+use crate::table::{List, ListOptions, capital};
 use serde_json::Value;
 
 /// Lists nodes and warns about network connectivity problems between them.
@@ -92,12 +92,6 @@ pub fn availability(node: &Value) -> String {
         }
         (set, _) => capital(set),
     }
-}
-
-/// Capitalizes the first letter of `text`.
-pub fn capital(text: &str) -> String {
-    let mut chars = text.chars();
-    chars.next().map(|first| first.to_uppercase().chain(chars).collect()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `gantry node ps`
 
 use crate::command::inspect::{Kind, object};
-use crate::command::service::tasks;
+use crate::command::tasks;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;

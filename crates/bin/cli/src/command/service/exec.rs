@@ -76,18 +76,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 pub async fn run_in(arguments: Arguments, container: Container) -> Result<()> {
     let command = arguments.service_and_command.get(1..).unwrap_or_default();
     let has_terminal = crate::terminal::stdin_is_terminal() && crate::terminal::stdout_is_terminal();
-    let mut words: Vec<String> = Vec::new();
-    let switches = [
-        ("--tty", has_terminal && !arguments.no_tty && !arguments.detach),
-        ("--interactive", !arguments.detach),
-        ("--detach", arguments.detach),
-        ("--privileged", arguments.privileged),
-    ];
-    words.extend(switches.iter().filter(|(_, is_on)| *is_on).map(|(word, _)| (*word).to_owned()));
-    words.extend(arguments.env.iter().map(|variable| format!("--env={variable}")));
-    words.extend(arguments.user.iter().map(|user| format!("--user={user}")));
-    words.extend(arguments.workdir.iter().map(|dir| format!("--workdir={dir}")));
-    words.push(container.id.clone());
-    words.extend_from_slice(command);
-    exec::run(crate::command::parse(words)?, &container.node).await
+    let options = exec::Arguments {
+        tty: has_terminal && !arguments.no_tty && !arguments.detach,
+        interactive: !arguments.detach,
+        detach: arguments.detach,
+        privileged: arguments.privileged,
+        container_and_command: [&[container.id], command].concat(),
+        env: arguments.env,
+        user: arguments.user.unwrap_or_default(),
+        workdir: arguments.workdir.unwrap_or_default(),
+        ..Default::default()
+    };
+    exec::run(options, &container.node).await
 }

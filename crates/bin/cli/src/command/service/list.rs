@@ -2,6 +2,7 @@
 
 use crate::client::{Call, Query};
 use crate::command::settings::FilteredListing;
+use crate::command::tasks::{image, port};
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
@@ -69,30 +70,11 @@ fn replicas(service: &Value) -> String {
     text
 }
 
-/// Strips the pinned digest from a tagged image reference.
-pub fn image(text: &str) -> String {
-    match text.split_once('@') {
-        Some((name, _)) if name.rsplit('/').next().is_some_and(|last| last.contains(':')) => name.to_owned(),
-        _ => text.to_owned(),
-    }
-}
-
 /// Formats routing mesh ports as `*:8080->80/tcp`. Host-mode ports are omitted because they are shown per
 /// task.
 pub fn ports(ports: &[Value]) -> String {
     let published = ports.iter().filter(|p| p.text("PublishMode") != "host" && p.int("PublishedPort") > 0);
     published.map(port).collect::<Vec<_>>().join(", ")
-}
-
-/// Formats a port as `*:8080->80/tcp`. If the port is restricted to a host IP address, that address replaces
-/// the `*`.
-pub fn port(port: &Value) -> String {
-    let at = match port.text("GantryHostIP") {
-        "" => "*".to_owned(),
-        address if address.contains(':') => format!("[{address}]"),
-        address => address.to_owned(),
-    };
-    format!("{at}:{}->{}/{}", port.int("PublishedPort"), port.int("TargetPort"), port.text("Protocol"))
 }
 
 #[cfg(test)]

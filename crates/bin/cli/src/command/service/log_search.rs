@@ -10,7 +10,7 @@ use regex::{Regex, RegexBuilder};
 use std::io::{self, BufWriter, Write};
 
 /// Flags that select lines.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Selection {
     /// Follow log output
     #[arg(short, long, conflicts_with_all = ["all", "release", "context_lines", "limit"])]
@@ -56,6 +56,11 @@ pub fn time(text: Option<&str>) -> Result<Option<String>> {
 }
 
 impl Selection {
+    /// Selects all lines, including future ones.
+    pub fn following(timestamps: bool) -> Self {
+        Self { follow: true, tail: "all".to_owned(), timestamps, ..Self::default() }
+    }
+
     /// Returns whether the flags ask for the logs of the past too.
     pub fn is_all(&self) -> bool {
         self.all

@@ -3,7 +3,7 @@
 use super::log_search::{self, Selection};
 use crate::client::{Call, Query, frames, segment};
 use crate::command::inspect::{Kind, object};
-use crate::command::service::tasks::Names;
+use crate::command::tasks::Names;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;

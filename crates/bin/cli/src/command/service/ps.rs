@@ -1,7 +1,7 @@
 //! `gantry service ps`
 
 use crate::command::inspect::{Kind, object};
-use crate::command::service::tasks;
+use crate::command::tasks;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;

@@ -16,10 +16,10 @@ use gantry_model::service::ServiceMode;
 pub struct Arguments {
     /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long)]
-    detach: bool,
+    pub detach: bool,
     /// Services and their desired replica counts
     #[arg(required = true, value_name = "SERVICE=REPLICAS")]
-    scales: Vec<String>,
+    pub scales: Vec<String>,
 }
 
 fn parse(text: &str) -> Result<(&str, u64)> {

@@ -28,9 +28,11 @@ pub async fn sync_changes(project: &str, rule: &Rule, changes: &Changes, context
         }
         if !changes.removed.is_empty() {
             let gone = changes.removed.iter().map(|name| target_path(rule, name));
-            let words = ["--user=0", &container.id, "rm", "-rf", "--"].map(str::to_owned);
-            exec::run(crate::command::parse(words.into_iter().chain(gone).collect())?, &container.node)
-                .await?;
+            let container_and_command =
+                [&container.id, "rm", "-rf", "--"].map(str::to_owned).into_iter().chain(gone).collect();
+            let options =
+                exec::Arguments { user: "0".to_owned(), container_and_command, ..Default::default() };
+            exec::run(options, &container.node).await?;
         }
     }
     Ok(())
@@ -68,21 +70,17 @@ pub async fn restart(project: &str, rule: &Rule, context: &Context) -> Result<()
 /// Runs the rule's `exec` command in each container.
 pub async fn execute(project: &str, rule: &Rule, context: &Context) -> Result<()> {
     for container in of_application(project, &rule.service, context).await? {
-        let mut words = Vec::new();
-        if !rule.exec.user.is_empty() {
-            words.push(format!("--user={}", rule.exec.user));
-        }
-        if !rule.exec.working_dir.is_empty() {
-            words.push(format!("--workdir={}", rule.exec.working_dir));
-        }
-        if rule.exec.privileged {
-            words.push("--privileged".to_owned());
-        }
         let set = rule.exec.environment.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        words.extend(set.map(|(name, value)| format!("--env={name}={value}")));
-        words.push(container.id);
-        words.extend(rule.exec.command.0.clone().unwrap_or_default());
-        exec::run(crate::command::parse(words)?, &container.node).await?;
+        let options = exec::Arguments {
+            user: rule.exec.user.clone(),
+            workdir: rule.exec.working_dir.clone(),
+            privileged: rule.exec.privileged,
+            env: set.map(|(name, value)| format!("{name}={value}")).collect(),
+            container_and_command: [vec![container.id], rule.exec.command.0.clone().unwrap_or_default()]
+                .concat(),
+            ..Default::default()
+        };
+        exec::run(options, &container.node).await?;
     }
     Ok(())
 }

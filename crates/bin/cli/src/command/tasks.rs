@@ -1,14 +1,11 @@
 //! The table of tasks that `service ps` and `node ps` print.
 
-use super::list::port;
 use crate::client::{Call, Query};
 use crate::command::container::{self, stats};
-use crate::command::node::list::capital;
-use crate::command::service::list::image;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
-use crate::table::{List, ListOptions};
+use crate::table::{List, ListOptions, capital};
 use crate::units;
 use clap::Args;
 use futures_util::{StreamExt, stream};
@@ -244,6 +241,25 @@ fn row(
         ("Error", error),
         ("Ports", ports.join(",")),
     ]
+}
+
+/// Strips the pinned digest from a tagged image reference.
+pub fn image(text: &str) -> String {
+    match text.split_once('@') {
+        Some((name, _)) if name.rsplit('/').next().is_some_and(|last| last.contains(':')) => name.to_owned(),
+        _ => text.to_owned(),
+    }
+}
+
+/// Formats a port as `*:8080->80/tcp`. If the port is restricted to a host IP address, that address replaces
+/// the `*`.
+pub fn port(port: &Value) -> String {
+    let at = match port.text("GantryHostIP") {
+        "" => "*".to_owned(),
+        address if address.contains(':') => format!("[{address}]"),
+        address => address.to_owned(),
+    };
+    format!("{at}:{}->{}/{}", port.int("PublishedPort"), port.int("TargetPort"), port.text("Protocol"))
 }
 
 #[cfg(test)]
