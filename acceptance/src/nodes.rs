@@ -61,7 +61,14 @@ impl Setup {
         let playground = playground::up(&options, &|line| println!("  {line}"))
             .unwrap_or_else(|e| panic!("bring up {count} nodes: {}", chain(&e)));
         let clients = playground.nodes.iter().map(|n| Docker::new(&n.socket, dir.path())).collect();
-        Nodes { etcd: None, _lease: lease, playground: RefCell::new(playground), clients, dir }
+        Nodes {
+            client: self::gantry(),
+            etcd: None,
+            _lease: lease,
+            playground: RefCell::new(playground),
+            clients,
+            dir,
+        }
     }
 }
 
@@ -72,6 +79,8 @@ pub struct Nodes {
     _lease: Lease,
     playground: RefCell<Playground>,
     clients: Vec<Docker>,
+    /// The executable of [`Nodes::cli`].
+    client: PathBuf,
     dir: tempfile::TempDir,
 }
 
@@ -99,9 +108,15 @@ impl Nodes {
         &self.clients[number - 1]
     }
 
+    /// Has [`Nodes::cli`] use the executable of [`client`].
+    #[must_use]
+    pub fn with_client(self) -> Self {
+        Self { client: client(), ..self }
+    }
+
     /// Returns a client for node `number` that uses Gantry's CLI.
     pub fn cli(&self, number: usize) -> Docker {
-        self.docker(number).by(gantry())
+        self.docker(number).by(self.client.clone())
     }
 
     /// Returns the Docker clients for all nodes.
@@ -370,4 +385,9 @@ fn answer(output: Output) -> CommandOutput {
 pub fn gantry() -> PathBuf {
     std::env::var_os("GANTRY")
         .map_or_else(|| panic!("GANTRY is not set: run this with cargo xtask"), PathBuf::from)
+}
+
+/// Returns the path of the client without the server in the full tier, and that of [`gantry`] otherwise.
+pub fn client() -> PathBuf {
+    std::env::var_os("GANTRY_CLIENT").map_or_else(gantry, PathBuf::from)
 }

@@ -6,6 +6,7 @@ mod containers;
 mod errors;
 mod flags;
 mod images;
+mod laptop;
 mod lists;
 mod runs;
 mod services;
@@ -18,10 +19,10 @@ use acceptance::suite::Suite;
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
-    suite.add("gantry_cli", || (), &[flags::CASES]);
+    suite.add("gantry_cli", || (), &[flags::CASES, laptop::BUILD_CASES]);
     suite.add(
         "gantry_cli",
-        || up_with_image(3),
+        || up_with_image(3).with_client(),
         &[
             shells::CASES,
             runs::CASES,
@@ -34,6 +35,7 @@ pub fn register(suite: &mut Suite) {
             swarm::CASES,
             applications::CASES,
             as_docker::CASES,
+            laptop::CASES,
         ],
     );
 }

@@ -43,7 +43,8 @@ impl Profile {
             .env("CC_SHELL_ESCAPED_FLAGS", "1");
     }
 
-    fn directory(self) -> &'static str {
+    /// Returns the name of cargo's output directory.
+    pub fn directory(self) -> &'static str {
         match self {
             Self::Dev => "debug",
             Self::Release => "release",

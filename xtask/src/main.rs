@@ -4,6 +4,7 @@
 mod apt;
 mod arch;
 mod build;
+mod client;
 mod cycles;
 mod dashboard;
 mod dependencies;
@@ -38,6 +39,7 @@ const USAGE: &str = "cargo xtask COMMAND
   docs             Check the manual and build it in target/manual
   build            Build gantry, gantry-runtime (static) and the sample server; --release optimizes them
   build-runtime    Build only the static release executables
+  client           Build the client without the server; --macos cross-builds it for Apple silicon, --release optimizes it
   package          Build gantry.deb, gantry-docker.deb and gantry.tar.gz in target/dist/release/package; --debug uses a development build
       --arch NAME    Build for amd64 or arm64; a cross build is in target/dist/NAME/release/package
   reproduce        Build the packages twice in different directories and compare them; --runtime compares only gantry-runtime
@@ -67,6 +69,7 @@ fn main() -> ExitCode {
         "docs" => docs::run_all(),
         "build" => build::all(build::Profile::from_args(rest)).map(|_| ()),
         "build-runtime" => build::static_executables(build::Profile::Release),
+        "client" => client::run_all(rest),
         "package" => package::run_all(rest),
         "reproduce" => reproduce::run_all(rest),
         "test" => test::run_all(rest),

@@ -29,6 +29,9 @@ pub const FOR_FULL_TESTS: &[Package] = &[
     Package { name: "glusterfs-server", shown_by: &["/usr/sbin/glusterd"] },
 ];
 
+/// The installer for PyPI.
+pub const PIP: Package = Package { name: "python3-pip", shown_by: &["/usr/bin/pip3"] };
+
 /// Packages needed by `cargo xtask test`.
 pub const FOR_TESTS: &[Package] = &[
     Package { name: "busybox-static", shown_by: &["/bin/busybox", "/usr/bin/busybox"] },
@@ -64,7 +67,7 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "dbus-daemon", shown_by: &["/usr/bin/dbus-daemon"] },
     Package { name: "uidmap", shown_by: &["/usr/bin/newuidmap"] },
     Package { name: "passt", shown_by: &["/usr/bin/pasta"] },
-    Package { name: "python3-pip", shown_by: &["/usr/bin/pip3"] },
+    PIP,
     Package { name: "mmdebstrap", shown_by: &["/usr/bin/mmdebstrap"] },
     Package { name: "chromium", shown_by: &["/usr/bin/chromium"] },
     Package { name: "systemd", shown_by: &["/usr/bin/systemd-analyze"] },

@@ -62,6 +62,14 @@ pub fn run_all(args: &[String]) -> Outcome {
         if is_selected("package::") && std::env::var_os("GANTRY_DEB").is_none() {
             package::make(&built, crate::arch::HOST, Profile::Dev)?;
         }
+        // The default tier runs the CLI's tests with the server's executable, and the full tier with the
+        // client.
+        if options.tier == Tier::Full && is_selected("gantry_cli::") {
+            command.env("GANTRY_CLIENT", crate::client::for_linux(Profile::Dev)?);
+        }
+        if is_selected("client for macOS") {
+            command.env("GANTRY_MACOS_CLIENT", crate::client::for_macos(Profile::Dev)?);
+        }
     }
     // nextest writes below the workspace's root, whatever cargo's target directory is.
     let report = root().join("target/nextest").join(options.profile()).join("junit.xml");

@@ -2,7 +2,7 @@
 //! suite.
 
 use acceptance::docker::{CommandOutput, answer};
-use acceptance::nodes::{IMAGE, Nodes, gantry};
+use acceptance::nodes::{IMAGE, Nodes, client};
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
 use acceptance::suite::{Case, case, full};
 use acceptance::{forky, wait};
@@ -25,21 +25,22 @@ pub const CASES: &[Case<Nodes>] = &[
     full("as_docker_it_passes_stacks_to_the_stock_client", as_docker_it_passes_stacks_to_the_stock_client),
 ];
 
-/// A user's home directory. On its `PATH`, `docker` is Gantry and `stock` is the Docker CLI. `$NODE` is the
-/// first node's address.
-struct Home {
-    dir: TempDir,
+/// A user's home directory. On its `PATH`, `docker` and `gantry` are Gantry, and `stock` is the Docker CLI.
+/// `$NODE` is the first node's address.
+pub struct Home {
+    pub dir: TempDir,
     node: String,
 }
 
 impl Home {
-    fn new(nodes: &Nodes) -> Self {
+    pub fn new(nodes: &Nodes) -> Self {
         let tree = forky::docker();
         let node = format!("unix://{}", nodes.docker(1).socket().display());
         let home = Self { dir: tempfile::tempdir().expect("a folder"), node };
         home.ok("mkdir .docker");
         for (name, target) in [
-            ("docker", gantry()),
+            ("docker", client()),
+            ("gantry", client()),
             ("stock", tree.join("usr/bin/docker")),
             (".docker/cli-plugins", tree.join("usr/libexec/docker/cli-plugins")),
         ] {
@@ -48,14 +49,14 @@ impl Home {
         home
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub fn write(&self, name: &str, text: &str) {
         let path = self.dir.path().join(name);
         fs::write(&path, text)
             .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o700)))
             .expect(name);
     }
 
-    fn try_run(&self, script: &str) -> CommandOutput {
+    pub fn try_run(&self, script: &str) -> CommandOutput {
         let home = self.dir.path();
         let mut command = Command::new("/bin/sh");
         command.args(["-ec", script]).current_dir(home).stdin(Stdio::null()).env_clear();
@@ -66,7 +67,7 @@ impl Home {
         answer(wait::output(&mut command).expect("a shell"))
     }
 
-    fn ok(&self, script: &str) -> String {
+    pub fn ok(&self, script: &str) -> String {
         let CommandOutput { code, out, err } = self.try_run(script);
         assert_eq!(code, 0, "{script}\nout: {out}\nerr: {err}");
         out.trim_end().to_owned()
@@ -91,7 +92,7 @@ fn as_docker_it_says_that_name(nodes: &Nodes) {
         ("frobnicate", 1, "Run 'docker --help'"),
         ("-H $NODE stop nothing", 1, "`docker ps -a`"),
         ("-H unix:///nowhere run x", 125, "docker: Cannot connect to the Docker daemon at unix:///nowhere"),
-        ("completion bash", 0, "_docker()"),
+        ("completion bash", 0, "-F _clap_complete_docker docker"),
     ] {
         let told = home.try_run(&format!("docker {line} 2>&1"));
         assert!(told.code == code && told.out.contains(wanted), "{line}: {told:?}");

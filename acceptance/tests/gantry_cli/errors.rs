@@ -99,11 +99,13 @@ fn a_start_that_fails_gives_its_whole_reason(nodes: &Nodes) {
 }
 
 fn doctor_names_what_each_finding_costs(nodes: &Nodes) {
-    let answer = nodes.cli(1).try_run(["doctor"]);
+    // Only the server's executable checks the host.
+    let server = nodes.docker(1).by(acceptance::nodes::gantry());
+    let answer = server.try_run(["doctor"]);
     for part in ["overlay", "cgroup", "nf_tables", "node2", "node3"] {
         assert!(answer.out.contains(part), "{part} is not in\n{}{}", answer.out, answer.err);
     }
-    let json = nodes.cli(1).try_run(["doctor", "--format", "json"]);
+    let json = server.try_run(["doctor", "--format", "json"]);
     let parsed: Result<serde_json::Value, _> =
         serde_json::from_str(json.out.lines().next().unwrap_or_default());
     assert!(parsed.is_ok(), "{}", json.out);

@@ -23,8 +23,8 @@ fn listed(help: &str) -> Vec<String> {
 }
 
 fn walk(gantry: &Docker, words: &[String], count: &mut usize) {
-    let mut line = words.to_vec();
-    line.push("--help".to_owned());
+    let flags: &[&str] = if words.is_empty() { &["help", "--all"] } else { &["--help"] };
+    let line = Vec::from_iter(words.iter().map(String::as_str).chain(flags.iter().copied()));
     let help = gantry.try_run(&line);
     assert!(help.code == 0 && help.err.is_empty(), "{line:?}: {}", help.err);
     // `daemon` and `cri` share their help, which has a usage line for each.
@@ -41,36 +41,51 @@ fn walk(gantry: &Docker, words: &[String], count: &mut usize) {
 
 fn every_command_has_help(nodes: &Nodes) {
     let mut count = 0;
-    walk(&nodes.cli(1), &[], &mut count);
+    walk(&nodes.docker(1).by(acceptance::nodes::gantry()), &[], &mut count);
     assert!(count > 130, "only {count} commands have help");
 }
 
 fn completions_load_in_bash_zsh_and_fish(nodes: &Nodes) {
-    let check = |shell: &str, arguments: &[&str], script: &str, wanted: &str| {
-        let text = nodes.cli(1).ok(&format!("completion {shell}"));
-        let path = nodes.path(&format!("gantry.{shell}"));
-        std::fs::write(&path, &text).unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
-        let script = script.replace("FILE", &path.display().to_string());
-        let output = Command::new(shell).args(arguments).args(["-c", &script]).output();
+    let file = b"services: {web: {image: 'sample:1', deploy: {replicas: 0}}}";
+    assert_eq!(nodes.cli(1).with_input("up -p shop -f -", file).code, 0);
+    let client = acceptance::nodes::client();
+    let run = |shell: &str, arguments: &[&str], script: &str| {
+        let mut command = Command::new(shell);
+        command.env("PATH", format!("{}:/usr/bin:/bin", client.parent().expect("a directory").display()));
+        command.env("GANTRY_HOST", format!("unix://{}", nodes.docker(1).socket().display()));
+        let output = command.args(arguments).args(["-c", script]).output();
         let output =
             output.unwrap_or_else(|e| panic!("start {shell}: {e}; install Debian's package {shell}"));
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success() && err.is_empty(), "{shell}: {err}");
-        assert!(out.split_whitespace().any(|w| w == wanted), "{shell} does not complete to {wanted}: {out}");
+        Vec::from_iter(out.lines().filter_map(|it| it.split_whitespace().next()).map(str::to_owned))
     };
-    check(
-        "bash",
-        &["--norc"],
-        "bash -n FILE && source FILE && COMP_WORDS=(gantry service sc) && COMP_CWORD=2 && _gantry gantry sc service && echo ${COMPREPLY[@]}",
-        "scale",
-    );
-    check(
-        "zsh",
-        &["-f"],
-        "autoload -Uz compinit && compinit -u -D && source FILE && print $_comps[gantry]",
-        "_gantry",
-    );
-    check("fish", &["--no-config"], "source FILE; complete -C 'gantry service sc'", "scale");
+    let zsh =
+        "autoload -Uz compinit && compinit -u -D && source <(gantry completion zsh) && print $_comps[gantry]";
+    assert_eq!(run("zsh", &["-f"], zsh), ["_clap_dynamic_completer_gantry"]);
+    for (line, expected) in [
+        ("service sc", "scale"),
+        ("service logs sh", "shop_web"),
+        ("service inspect sh", "shop_web"),
+        ("rollback -p s", "shop"),
+        ("compose -p shop logs w", "web"),
+        ("node update node2", &nodes.hostname(2)),
+        ("cp /etc/passw", "/etc/passwd"),
+    ] {
+        let (index, word) = line.split(' ').enumerate().last().expect("a word");
+        let bash = format!(
+            "source <(gantry completion bash); COMP_WORDS=(gantry {line}) COMP_CWORD={}; _clap_complete_gantry gantry {word}; \
+             echo $COMPREPLY",
+            index + 1
+        );
+        assert_eq!(run("bash", &["--norc"], &bash), [expected], "{line}");
+        let fish = format!("gantry completion fish | source; complete -C 'gantry {line}'");
+        assert_eq!(
+            run("fish", &["--no-config"], &fish).first().map(String::as_str),
+            Some(expected),
+            "{line}"
+        );
+    }
 }
 
 fn version_and_json_answer(nodes: &Nodes) {

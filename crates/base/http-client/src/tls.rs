@@ -272,14 +272,30 @@ pub fn provider() -> Arc<CryptoProvider> {
 fn native_roots() -> &'static RootCertStore {
     static ROOTS: OnceLock<RootCertStore> = OnceLock::new();
     ROOTS.get_or_init(|| {
-        let found = rustls_native_certs::load_native_certs();
-        for error in found.errors {
+        let (certificates, errors) = system_certificates();
+        for error in errors {
             tracing::warn!(%error, "failed to read a system CA certificate");
         }
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(found.certs);
+        roots.add_parsable_certificates(certificates);
         roots
     })
+}
+
+#[cfg(not(target_os = "macos"))]
+fn system_certificates() -> (Vec<CertificateDer<'static>>, Vec<rustls_native_certs::Error>) {
+    let found = rustls_native_certs::load_native_certs();
+    (found.certs, found.errors)
+}
+
+/// Reads the system's bundle, because linking against the keychain would need Apple's SDK.
+#[cfg(target_os = "macos")]
+fn system_certificates() -> (Vec<CertificateDer<'static>>, Vec<rustls::pki_types::pem::Error>) {
+    let path = std::env::var_os("SSL_CERT_FILE").unwrap_or_else(|| "/etc/ssl/cert.pem".into());
+    match CertificateDer::pem_file_iter(path).and_then(Iterator::collect) {
+        Ok(certificates) => (certificates, Vec::new()),
+        Err(error) => (Vec::new(), vec![error]),
+    }
 }
 
 /// A certificate verifier with one extra rule: the server may present one of the configured CA certificates

@@ -1,11 +1,12 @@
 //! Top-level command line: global flags, parsing, runtime setup and error reporting.
 
 use crate::client::Client;
-use crate::command::{Command, playground, status};
+use crate::command::{Command, completion, connect, status};
 use crate::console::{self, Console, build::Mode};
 use crate::context::Context;
 use crate::endpoint::{self, EndpointOptions};
 use crate::error::{Error, Result};
+use crate::help::{self, SERVER_COMMANDS};
 use crate::host::TlsFlags;
 use crate::name::{self, Name};
 use crate::plugin;
@@ -143,7 +144,7 @@ impl GlobalFlags {
 
 /// Returns the command tree with its complete help, for `--help`, the man pages and the CLI reference.
 pub fn definition() -> clap::Command {
-    crate::help::decorate(App::command())
+    help::decorate(App::command())
 }
 
 /// Returns the command tree that parses arguments. Unlike [`definition`], it accepts `--flag=false`.
@@ -158,11 +159,30 @@ fn bare_command() -> clap::Command {
 /// Parses `args`, runs the command and returns its exit status.
 pub fn main(mut args: Vec<OsString>) -> u8 {
     name::set(args.first().map_or(Name::Gantry, |program| Name::from_argv0(program)));
+    if complete(&args) {
+        return 0;
+    }
     // `help run` means `run --help`.
     let place = command_index(&args);
     if args.get(place).is_some_and(|word| word == "help") {
         args.remove(place);
+        if args.get(place).is_some_and(|word| word == "--all") {
+            print_all_commands(&args[..place]);
+            return 0;
+        }
         args.push("--help".into());
+    }
+    // The executable with the server has handled these by now.
+    if let Some(word) = args
+        .get(1)
+        .and_then(|it| it.to_str())
+        .filter(|it| SERVER_COMMANDS.contains(it) && !Command::has_subcommand(it))
+    {
+        eprintln!(
+            "gantry: `{word}` needs a Linux server, and this executable is only the client. Run it on the server. \
+             To work with a server from here, run `gantry connect USER@HOST`"
+        );
+        return 1;
     }
     if let Some(error) = become_plugin(&args) {
         report_error(&error, "");
@@ -203,8 +223,13 @@ fn become_plugin(args: &[OsString]) -> Option<Error> {
     let global = GlobalFlags::before_command(args)?;
     let choice = global.choice();
     // The plugin resolves flags and contexts itself, but would default to Docker's socket.
-    let address =
-        (global.host.is_none() && choice.current() == endpoint::DEFAULT).then(|| choice.default_address());
+    // It does not know the server of `gantry connect` either.
+    let address = match choice.connected() {
+        Some(name) => choice.host(&name).ok().map(|host| host.to_string()),
+        None => {
+            (global.host.is_none() && choice.current() == endpoint::DEFAULT).then(|| choice.default_address())
+        }
+    };
     match plugin::find(&choice.config_dir, word) {
         Some(plugin) => Some(plugin.exec(args, address)),
         None => (name::get() == Name::Docker).then(|| plugin::exec_docker_cli(word, args, address)).flatten(),
@@ -220,22 +245,42 @@ fn full_name(matches: &ArgMatches) -> String {
 fn run(app: App) -> Result<()> {
     match app.command {
         // The playground creates namespaces, which requires a single-threaded process.
-        Command::Playground(arguments) => playground::run(arguments),
-        Command::Completion(arguments) => crate::command::completion::run(&arguments, App::command()),
+        #[cfg(feature = "server")]
+        Command::Playground(arguments) => crate::command::playground::run(arguments),
+        Command::Completion(arguments) => completion::run(&arguments),
+        Command::Connect(arguments) => block_on(connect::run(arguments, &app.global.choice())),
         Command::Manual(arguments) => crate::command::manual::run(&arguments, definition()),
         Command::Context(command) => command.run(&app.global.choice()),
-        command => {
-            let context = app.global.context()?;
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .map_err(Error::io("start the event loop"))?;
-            let result = runtime.block_on(command.run(&context));
-            // A thread blocked on stdin must not prevent the process from exiting.
-            runtime.shutdown_background();
-            result
-        }
+        command => block_on(command.run(&app.global.context()?)),
     }
+}
+
+fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(Error::io("start the event loop"))?;
+    let result = runtime.block_on(work);
+    // A thread blocked on stdin must not prevent the process from exiting.
+    runtime.shutdown_background();
+    result
+}
+
+/// Answers a shell that asks for completions, and returns whether one did.
+fn complete(args: &[OsString]) -> bool {
+    // The words of the user's command line follow `--`.
+    let line = Vec::from_iter(args.iter().skip(2).cloned());
+    completion::respond(args, App::command, move |kind| {
+        let context = GlobalFlags::before_command(&line)?.context().ok()?;
+        block_on(completion::names(kind, &line, &context.quiet(true))).ok()
+    })
+}
+
+/// Prints the complete list of commands, with the installed plugins.
+fn print_all_commands(args: &[OsString]) {
+    crate::table::out(&name::get().substitute(&definition().render_help().to_string()));
+    let plugins = GlobalFlags::before_command(args).map(|global| plugin::help(&global.choice().config_dir));
+    crate::table::out(&plugins.unwrap_or_default());
 }
 
 /// Prints the help text, the version or a usage error, and returns the exit status. For a usage error in
@@ -249,17 +294,21 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
             crate::table::line(&format!("Docker version {}, build gantry-{VERSION}", name::DOCKER_VERSION));
             0
         }
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+            if command_words(args).is_empty() =>
+        {
+            match name::get() {
+                Name::Gantry => crate::table::out(&help::summary(&App::command())),
+                Name::Docker => print_all_commands(args),
+            }
+            0
+        }
         ErrorKind::DisplayHelp
         | ErrorKind::DisplayVersion
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             // Render help from the original definition, where boolean flags do not show an optional value.
             let plain = definition().try_get_matches_from(args).err();
             crate::table::out(&name::get().substitute(&plain.as_ref().unwrap_or(error).render().to_string()));
-            if error.kind() != ErrorKind::DisplayVersion && command_words(args).is_empty() {
-                let listed =
-                    GlobalFlags::before_command(args).map(|global| plugin::help(&global.choice().config_dir));
-                crate::table::out(&listed.unwrap_or_default());
-            }
             0
         }
         _ => {

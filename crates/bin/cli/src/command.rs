@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod cluster_data;
 pub mod completion;
 pub mod compose;
+pub mod connect;
 pub mod container;
 pub mod context;
 pub mod dashboard;
@@ -33,6 +34,7 @@ pub mod network;
 pub mod node;
 pub mod operation;
 pub mod plan;
+#[cfg(feature = "server")]
 pub mod playground;
 pub mod plugin;
 mod port_forward;
@@ -111,6 +113,8 @@ pub enum Command {
     LiveMigrate(live_migrate::Arguments),
     /// Show the alerts, deployments, restarts, node losses and backups of the last 30 days
     Timeline(timeline::Arguments),
+    /// Use a server over SSH from now on
+    Connect(connect::Arguments),
     /// Serve the dashboard for an hour, to set up a new server from a browser
     Setup(setup::Arguments),
     /// Open the dashboard in a browser
@@ -118,6 +122,7 @@ pub enum Command {
     /// Forward local ports to a service or an add-on
     PortForward(port_forward::Arguments),
     /// Run a multi-node test cluster on this machine
+    #[cfg(feature = "server")]
     Playground(playground::Arguments),
     /// List and silence alerts
     #[command(subcommand)]
@@ -328,11 +333,10 @@ impl Command {
             Command::PortForward(arguments) => port_forward::run(arguments, context).await,
             Command::Setup(arguments) => setup::run(arguments, context).await,
             Command::Dashboard(arguments) => dashboard::run(arguments, context).await,
+            #[cfg(feature = "server")]
             Command::Playground(arguments) => playground::run(arguments),
-            Command::Completion(_) | Command::Manual(_) => {
-                unreachable!(
-                    "`app::run` handles this command, because the command needs the command-line definition"
-                )
+            Command::Completion(_) | Command::Manual(_) | Command::Connect(_) => {
+                unreachable!("`app::run` handles this command, because the command needs more than a context")
             }
             Command::Context(_) => {
                 unreachable!(

@@ -5,10 +5,14 @@
 //! example by mounting an overlay, creating a VXLAN device or adding a firewall rule. The daemon sends real
 //! traffic through a temporary network. All other checks are read-only.
 
+#[cfg(feature = "server")]
 mod host;
+#[cfg(feature = "server")]
 mod kernel;
+#[cfg(feature = "server")]
 mod network;
 mod paths;
+#[cfg(feature = "server")]
 mod rootless;
 
 use crate::context::Context;
@@ -92,6 +96,37 @@ pub struct Args {
 /// Runs all checks and prints the findings. The exit status is 1 if any check fails.
 pub async fn run(context: &Context, args: &Args) -> Result<ExitCode> {
     let daemon = paths::Daemon::ask(&context.client).await;
+    #[cfg(feature = "server")]
+    let mut findings = if context.client.is_local() { host_findings(&daemon, args) } else { vec![skipped()] };
+    #[cfg(not(feature = "server"))]
+    let mut findings = vec![skipped()];
+    findings.extend(daemon.findings());
+    findings.retain(|f| !args.quiet || f.verdict != Severity::Ok);
+    if args.format == "json" {
+        for finding in &findings {
+            // Serialization cannot fail because a finding contains only strings.
+            table::line(&serde_json::to_string(finding).unwrap_or_default());
+        }
+    } else {
+        table::out(&text(&findings));
+    }
+    let failed = findings.iter().any(|f| f.verdict == Severity::Fail);
+    Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+fn skipped() -> Finding {
+    let remedy = "run `gantry doctor` on the server itself";
+    Finding::warn(
+        "host",
+        "not checked from here",
+        "problems of the server's kernel and disks go unnoticed",
+        remedy,
+    )
+}
+
+/// Checks this machine.
+#[cfg(feature = "server")]
+fn host_findings(daemon: &paths::Daemon, args: &Args) -> Vec<Finding> {
     let told = args.data_root.clone().or_else(|| daemon.data_root());
     let is_root = rustix::process::geteuid().is_root();
     let is_rootless = daemon.is_rootless().unwrap_or(!is_root);
@@ -105,18 +140,7 @@ pub async fn run(context: &Context, args: &Args) -> Result<ExitCode> {
         (false, true) => findings.extend(rootless::findings()),
         (false, false) => findings.push(host::not_root()),
     }
-    findings.extend(daemon.findings());
-    findings.retain(|f| !args.quiet || f.verdict != Severity::Ok);
-    if args.format == "json" {
-        for finding in &findings {
-            // Serialization cannot fail because a finding contains only strings.
-            table::line(&serde_json::to_string(finding).unwrap_or_default());
-        }
-    } else {
-        table::out(&text(&findings));
-    }
-    let failed = findings.iter().any(|f| f.verdict == Severity::Fail);
-    Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    findings
 }
 
 fn text(findings: &[Finding]) -> String {

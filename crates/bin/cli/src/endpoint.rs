@@ -1,5 +1,5 @@
 //! Daemon selection. As in the Docker CLI, the order of precedence is `--context`, `-H`, `GANTRY_HOST`,
-//! `DOCKER_HOST`, `DOCKER_CONTEXT`, `context use` and the default socket.
+//! `DOCKER_HOST`, `DOCKER_CONTEXT`, `connect`, `context use` and the default socket.
 
 pub mod archive;
 pub mod store;
@@ -16,6 +16,9 @@ use store::{Entry, Store, TlsFiles};
 pub const DEFAULT: &str = "default";
 /// The `config.json` key that holds the current context's name.
 pub const CURRENT_CONTEXT_KEY: &str = "currentContext";
+/// The file with the context of `gantry connect`. It is separate from [`CURRENT_CONTEXT_KEY`], so that the
+/// Docker commands on a laptop do not start going to a production server.
+const CONNECTED_FILE: &str = "gantry-context";
 /// Default address of the Docker daemon.
 const DOCKER_SOCKET: &str = "unix:///var/run/docker.sock";
 
@@ -52,9 +55,29 @@ impl EndpointOptions {
         let named = match (&self.context_flag, &self.address) {
             (Some(name), _) => Some(name.clone()),
             (None, Some(_)) => None,
-            (None, None) => self.context_variable.clone().or_else(configured),
+            (None, None) => self.context_variable.clone().or_else(|| self.connected()).or_else(configured),
         };
         named.unwrap_or_else(|| DEFAULT.to_owned())
+    }
+
+    /// Returns the context that `gantry connect` has chosen, unless something overrides it.
+    pub fn connected(&self) -> Option<String> {
+        let is_overridden =
+            self.context_flag.is_some() || self.address.is_some() || self.context_variable.is_some();
+        self.saved_connection().filter(|_| !is_overridden && name::get() == Name::Gantry)
+    }
+
+    /// Returns the context that `gantry connect` has chosen.
+    pub fn saved_connection(&self) -> Option<String> {
+        std::fs::read_to_string(self.config_dir.join(CONNECTED_FILE)).ok().filter(|it| !it.is_empty())
+    }
+
+    /// Sets or clears the context of `gantry connect`.
+    pub fn set_connected(&self, name: Option<&str>) -> Result<()> {
+        if self.saved_connection().as_deref() == name {
+            return Ok(());
+        }
+        crate::auth::replace(&self.config_dir.join(CONNECTED_FILE), name.unwrap_or_default().as_bytes())
     }
 
     /// Returns the daemon address of the default context. Uses the first of these that applies:
@@ -123,6 +146,8 @@ mod tests {
         assert_eq!(choice.current(), DEFAULT);
         ConfigFile::read(dir.path()).unwrap().set(CURRENT_CONTEXT_KEY, Some("file")).unwrap();
         assert_eq!(choice.current(), "file");
+        choice.set_connected(Some("server")).unwrap();
+        assert_eq!(choice.current(), "server");
         choice.context_variable = Some("variable".into());
         assert_eq!(choice.current(), "variable");
         choice.address = Some("unix:///x".into());

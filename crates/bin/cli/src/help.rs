@@ -9,23 +9,23 @@ use std::collections::BTreeMap;
 /// The command line determines which command's help shows the example.
 const EXAMPLES: &str = include_str!("help/examples.txt");
 
-/// Top-level help headings and their commands. Ungrouped commands are listed last, as in Docker.
+/// The commands of everyday work.
+const COMMON: &str = "connect up down deploy status releases rollback dashboard ps logs exec run";
+
+/// The other commands, by heading. Those that are in no group, such as Docker's shortcuts, are listed last.
 const GROUPS: &[(&str, &str)] = &[
-    ("Common Commands", "run exec ps build pull push images login logout version info"),
-    ("Application Commands", "up down deploy git catalog releases rollback compose job"),
-    ("Database Commands", "addon port-forward member plan backup"),
-    ("Monitoring Commands", "status doctor alert dashboard"),
-    (
-        "Management Commands",
-        "builder container context image migrate network playground plugin system volume",
-    ),
-    (
-        "Cluster Commands",
-        "cluster config fault ingress live-migrate maintenance node operation qos-class quota resource \
-         secret service setup swarm",
-    ),
-    ("Access Control Commands", "audit can-i group provider role socket team token user whoami"),
+    ("Application", "catalog compose git ingress job"),
+    ("Database", "addon backup member plan port-forward"),
+    ("Monitoring", "alert channel doctor operation timeline"),
+    ("Container", "build builder container image network plugin system volume"),
+    ("Cluster", "cluster config migrate node resource secret service setup swarm"),
+    ("Scheduling", "fault live-migrate maintenance qos-class quota"),
+    ("Access", "audit can-i group login logout provider role socket team token user whoami"),
+    ("Client", "completion context playground version"),
 ];
+
+/// The commands that only the executable with the server has.
+pub const SERVER_COMMANDS: [&str; 4] = ["cri", "daemon", "playground", "registry"];
 
 /// Help section for the server subcommands. These subcommands have separate argument parsers, so the
 /// generated help does not list them.
@@ -47,16 +47,32 @@ pub fn decorate(root: Command) -> Command {
     add_examples(root, "", &examples).help_template(template)
 }
 
+/// Returns the top-level help, which fits on one screen.
+pub fn summary(root: &Command) -> String {
+    let common = String::from_iter(COMMON.split(' ').filter_map(|name| root.find_subcommand(name)).map(row));
+    let group = |(heading, names): &(&str, &str)| {
+        let names = names.split(' ').filter(|name| root.find_subcommand(name).is_some());
+        format!("  {heading:<14}{}\n", Vec::from_iter(names).join(" "))
+    };
+    format!(
+        "Usage: gantry [OPTIONS] <COMMAND>\n\nCommon Commands:\n{common}\nMore:\n{}\n\
+         Docker's commands work too. Run 'gantry help --all' for all commands and the global options,\n\
+         or 'gantry COMMAND --help' for one command.\n",
+        String::from_iter(GROUPS.iter().map(group))
+    )
+}
+
+fn row(command: &Command) -> String {
+    format!("  {:<14}{}\n", command.get_name(), command.get_about().unwrap_or_default())
+}
+
 fn command_list(root: &Command) -> String {
     let mut remaining: BTreeMap<_, _> =
         root.get_subcommands().filter(|it| !it.is_hide_set()).map(|it| (it.get_name(), it)).collect();
-    let row = |command: &Command| {
-        format!("  {:<14}{}\n", command.get_name(), command.get_about().unwrap_or_default())
-    };
     let mut text = String::new();
-    for (heading, names) in GROUPS {
+    for (heading, names) in [("Common", COMMON)].iter().chain(GROUPS) {
         let rows: String = names.split(' ').filter_map(|name| remaining.remove(name)).map(row).collect();
-        text += &format!("{heading}:\n{rows}\n");
+        text += &format!("{heading} Commands:\n{rows}\n");
     }
     format!("{text}Commands:\n{}\n", remaining.into_values().map(row).collect::<String>())
 }
@@ -81,4 +97,20 @@ fn add_examples(mut command: Command, path: &str, examples: &BTreeMap<String, Ve
         let path = format!("{path}/{}", subcommand.get_name());
         add_examples(subcommand, &path, examples)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory;
+
+    #[test]
+    fn the_summary_fits_on_one_screen_and_names_only_real_commands() {
+        let root = crate::app::App::command();
+        let text = summary(&root);
+        assert!(text.lines().count() <= 28 && text.lines().all(|line| line.len() <= 100), "{text}");
+        for name in GROUPS.iter().flat_map(|(_, names)| names.split(' ')).chain(COMMON.split(' ')) {
+            assert!(root.find_subcommand(name).is_some() || SERVER_COMMANDS.contains(&name), "{name}");
+        }
+    }
 }

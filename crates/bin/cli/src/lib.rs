@@ -17,8 +17,10 @@
 //! - `syntax`: parsers for flag values.
 //! - `output_file`, `backup_location`: streaming and storing archives and backups.
 //! - `plugin`: Docker CLI plugins.
-//! - `doctor`: host diagnostics.
-//! - [`playground`]: a multi-node cluster on one machine, also used as a library by tests and the demo.
+//! - `unpack`: extraction of untrusted archives.
+//! - `doctor`: diagnostics of the cluster and, with the feature `server`, of the host.
+//! - `playground`, only with that feature: a multi-node cluster on one machine, which tests and the demo use
+//!   too.
 
 pub mod app;
 mod backup_location;
@@ -28,6 +30,7 @@ mod doctor;
 mod endpoint;
 mod help;
 mod output_file;
+#[cfg(feature = "server")]
 pub mod playground;
 mod plugin;
 mod progress;
@@ -36,6 +39,7 @@ mod sessions;
 mod syntax;
 mod table;
 mod terminal;
+mod unpack;
 
 pub use gantry_model::template;
 

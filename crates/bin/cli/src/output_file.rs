@@ -56,7 +56,8 @@ fn forget_partial(path: &Path) {
         let other = entry.file_name();
         let process =
             other.to_str().and_then(|other| other.strip_prefix(&format!(".{name}."))?.parse::<u32>().ok());
-        if process.is_some_and(|process| !Path::new(&format!("/proc/{process}")).exists()) {
+        let process = process.and_then(|it| rustix::process::Pid::from_raw(it.try_into().ok()?));
+        if process.is_some_and(|it| rustix::process::test_kill_process(it) == Err(rustix::io::Errno::SRCH)) {
             // Best effort: the file may belong to another user.
             let _removed = std::fs::remove_file(entry.path());
         }

@@ -116,9 +116,16 @@ fn candidates(config_dir: &Path) -> BTreeMap<String, Plugin> {
 impl Plugin {
     fn metadata(&self) -> Result<Value> {
         let operation = || format!("query the metadata of plugin {}", self.0.display());
-        let mut command = Command::new(&self.0);
-        command.arg("docker-cli-plugin-metadata").stdin(Stdio::null());
-        let output = gantry_linux::process::output_within(&mut command, METADATA_TIMEOUT)
+        let mut command = tokio::process::Command::new(&self.0);
+        command.arg("docker-cli-plugin-metadata").stdin(Stdio::null()).kill_on_drop(true);
+        // Callers may or may not be inside an event loop.
+        let run = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(async { tokio::time::timeout(METADATA_TIMEOUT, command.output()).await? })
+        };
+        let output = std::thread::scope(|scope| scope.spawn(run).join());
+        let output = output
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
             .map_err(Error::io(operation()))?;
         let about: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         if about.text("SchemaVersion").is_empty() || about.text("Vendor").is_empty() {

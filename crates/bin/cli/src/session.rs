@@ -3,6 +3,7 @@
 use crate::client::{Call, Client, Hijacked, Query, frames};
 use crate::error::{Error, Result};
 use crate::terminal::{self, DetachFilter, FilteredInput, RawMode};
+use rustix::process::Signal;
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::signal::unix::{SignalKind, signal};
@@ -115,15 +116,15 @@ pub fn follow_size(client: std::sync::Arc<Client>, path: String) -> JoinHandle<(
 
 /// Signals that the CLI forwards to the container. SIGCHLD and SIGWINCH are not forwarded because they are
 /// meant for the CLI itself. SIGPIPE, SIGURG and the job control stop signals are not forwarded either.
-const PROXIED_SIGNALS: [(i32, &str); 8] = [
-    (1, "HUP"),
-    (2, "INT"),
-    (3, "QUIT"),
-    (10, "USR1"),
-    (12, "USR2"),
-    (14, "ALRM"),
-    (15, "TERM"),
-    (18, "CONT"),
+const PROXIED_SIGNALS: [(Signal, &str); 8] = [
+    (Signal::HUP, "HUP"),
+    (Signal::INT, "INT"),
+    (Signal::QUIT, "QUIT"),
+    (Signal::USR1, "USR1"),
+    (Signal::USR2, "USR2"),
+    (Signal::ALARM, "ALRM"),
+    (Signal::TERM, "TERM"),
+    (Signal::CONT, "CONT"),
 ];
 
 /// Number of SIGINT or SIGTERM signals after which the CLI exits even if the container is still running.
@@ -137,7 +138,7 @@ pub fn proxy_signals(client: std::sync::Arc<Client>, container: String) -> JoinH
     // Install the handlers before returning so that no signal is lost while the container starts.
     let watched: Vec<_> = PROXIED_SIGNALS
         .iter()
-        .filter_map(|(n, name)| signal(SignalKind::from_raw(*n)).ok().map(|s| (s, *name)))
+        .filter_map(|(n, name)| signal(SignalKind::from_raw(n.as_raw())).ok().map(|s| (s, *name)))
         .collect();
     gantry_task::spawn(async move {
         let mut tasks = tokio::task::JoinSet::new();

@@ -276,7 +276,8 @@ impl Client {
     /// socket is assumed to be local. If the socket is forwarded from another host, the user can set
     /// `GANTRY_REMOTE` to override that assumption.
     pub fn is_local(&self) -> bool {
-        matches!(self.host, Host::Unix(_))
+        crate::platform::CAN_RUN_DAEMON
+            && matches!(self.host, Host::Unix(_))
             && self.node.is_none()
             && std::env::var_os("GANTRY_REMOTE").is_none()
     }
@@ -383,6 +384,27 @@ impl Client {
         Ok(Hijacked { io: upgraded(response, operation).await?, multiplexed })
     }
 
+    /// Replaces the error of an SSH connection that has not delivered a response.
+    fn explain(&self, error: Error) -> Error {
+        match (&self.host, error) {
+            (Host::Ssh(_), Error::Http { operation, source })
+                if source.is_incomplete_message() || source.is_canceled() =>
+            {
+                Error::Stream(format!(
+                    "{operation}: no response from {}. Check that `ssh` can log in, and that this user can run \
+                     `gantry info` there",
+                    self.host
+                ))
+            }
+            (Host::Ssh(_), Error::Http { operation, source }) if source.is_parse() => Error::Stream(format!(
+                "{operation}: {} answered with other text than a response. Check that `ssh` can log in, and that \
+                 the user's shell prints nothing when it starts",
+                self.host
+            )),
+            (_, error) => error,
+        }
+    }
+
     fn exchange(
         &self,
         call: Call,
@@ -396,11 +418,12 @@ impl Client {
                 call.header_option("authorization", self.token().map(|token| format!("Bearer {token}")))
             };
             let Some(node) = &self.node else {
-                return exchange_on(host, signed(call), target, upgrade).await;
+                return exchange_on(host, signed(call), target, upgrade).await.map_err(|it| self.explain(it));
             };
             let connect = Call::from(ConnectToNode { id: node.clone() });
             let path = connect.path.clone();
-            let connected = exchange_on(host, signed(connect), path, true).await?;
+            let connected =
+                exchange_on(host, signed(connect), path, true).await.map_err(|it| self.explain(it))?;
             let stream = upgraded(connected, format!("connect to node {node}")).await?;
             exchange_on(Box::new(stream), call, target, upgrade).await
         })

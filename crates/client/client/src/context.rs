@@ -68,6 +68,23 @@ impl Context {
         self.frontend.show(Event::Warning(text.as_ref()));
     }
 
+    /// Warns if the source of a bind mount is one of the user's files, which a remote daemon cannot see.
+    /// Paths outside the home and the working directory, such as `/etc`, are usually meant to be the
+    /// server's.
+    pub fn check_bind_source(&self, source: &str) {
+        let own = [std::env::home_dir(), std::env::current_dir().ok()];
+        let (path, mut own) = (std::path::Path::new(source), own.iter().flatten());
+        if !self.client.is_local()
+            && own.any(|dir| dir.parent().is_some() && path.starts_with(dir))
+            && path.exists()
+        {
+            self.warn(format!(
+                "{source} is not copied to the server. The container gets the server's own {source}, which may \
+                 be empty. Put the files into the image, or use `gantry cp`, a config or `gantry compose watch`"
+            ));
+        }
+    }
+
     /// Returns a context whose requests are forwarded to another swarm node.
     pub fn on_node(&self, node: &str) -> Context {
         Context { client: Arc::new(self.client.on_node(node)), ..self.clone() }

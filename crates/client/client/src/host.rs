@@ -3,6 +3,7 @@
 mod ssh;
 
 pub use ssh::Ssh;
+pub(crate) use ssh::reuse_arguments;
 
 use crate::error::{Error, Result};
 use std::path::PathBuf;

@@ -23,4 +23,5 @@ pub mod host;
 pub mod json;
 pub mod name;
 pub mod pipe;
+pub mod platform;
 pub mod units;

@@ -61,9 +61,12 @@ pub(crate) fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> 
 /// Returns the bind mount sources that do not exist on this machine. A missing source usually means that the
 /// path contains a typo.
 fn missing(project: &Project) -> BTreeSet<String> {
+    bind_sources(project).into_iter().filter(|path| !std::path::Path::new(path).exists()).cloned().collect()
+}
+
+fn bind_sources(project: &Project) -> BTreeSet<&String> {
     let mounts = project.services.values().flat_map(|service| &service.volumes);
-    let dirs = mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| &mount.source);
-    dirs.filter(|path| !std::path::Path::new(path).exists()).cloned().collect()
+    mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| &mount.source).collect()
 }
 
 fn host_file(content: Vec<u8>, of: &Metadata) -> HostFile {
@@ -111,6 +114,7 @@ pub async fn facts(project: &Project, info: &Value, context: &Context) -> Result
     };
     let (devices, resource_kinds) = offers(info, has_other_nodes, context).await?;
     let is_local = context.client.is_local();
+    bind_sources(project).iter().for_each(|source| context.check_bind_source(source));
     let missing = if is_local { missing(project) } else { BTreeSet::new() };
     let has_constraints = project.services.values().any(|service| {
         service.deploy.as_ref().is_some_and(|deploy| !deploy.placement.constraints.is_empty())

@@ -4,7 +4,6 @@ mod export;
 mod ignored_flags;
 mod output;
 pub(super) mod subrequest;
-pub(super) mod unpack;
 
 use crate::console::{Console, build::Mode};
 use crate::context::Context;

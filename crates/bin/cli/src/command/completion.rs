@@ -1,8 +1,24 @@
-//! `gantry completion`: generates shell completion scripts.
+//! `gantry completion`: prints a script that has the shell ask this executable for completions.
 
-use crate::error::Result;
-use clap::Args;
-use clap_complete::Shell;
+use crate::command::compose::Files;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use clap::{Arg, Args, Command, ValueHint};
+use clap_complete::env::Shells;
+use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
+use gantry_api::container::ContainerSummary;
+use gantry_model::node::Node;
+use gantry_model::service::{LABEL_STACK, Service};
+use gantry_resources::application::service_key;
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The environment variable in which the script names the shell.
+const VARIABLE: &str = "GANTRY_COMPLETE";
+/// How long a daemon that does not answer can hold up the shell.
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Arguments of `gantry completion`.
 #[derive(Debug, Args)]
@@ -11,27 +27,109 @@ pub struct Arguments {
     shell: Shell,
 }
 
-/// Prints the completion script for `command`.
-pub fn run(arguments: &Arguments, mut command: clap::Command) -> Result<()> {
-    let mut script = Vec::new();
-    clap_complete::generate(arguments.shell, &mut command, crate::name::get().word(), &mut script);
+/// Prints the completion script.
+pub fn run(arguments: &Arguments) -> Result<()> {
+    let (shells, name, mut script) = (Shells::builtins(), crate::name::get().word(), Vec::new());
+    let shell = shells.completer(&arguments.shell.to_string());
+    let shell = shell.ok_or_else(|| Error::invalid(format!("unsupported shell {}", arguments.shell)))?;
+    shell
+        .write_registration(VARIABLE, name, name, name, &mut script)
+        .map_err(Error::io("write the script"))?;
     crate::table::out(&String::from_utf8_lossy(&script));
+    if arguments.shell == Shell::Zsh {
+        // When zsh loads the script from `fpath`, it runs it in place of the first completion.
+        crate::table::line(&format!("[[ $funcstack[1] != _{name} ]] || _clap_dynamic_completer_{name}"));
+    }
     Ok(())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::app::App;
-    use clap::CommandFactory;
+/// What an argument names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Application,
+    Service,
+    /// A service of one application, by its key in the Compose file.
+    ComposeService,
+    Node,
+    Container,
+}
 
-    #[test]
-    fn the_common_shells_have_scripts() {
-        for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut App::command(), "gantry", &mut script);
-            let script = String::from_utf8(script).unwrap();
-            assert!(script.contains("service") && script.contains("doctor"), "{shell}");
-        }
+/// Returns what an argument of the command at `path` names, from its placeholder in the usage line.
+fn kind(path: &[&str], arg: &Arg) -> Option<Kind> {
+    let placeholder = arg.get_value_names()?.first()?.split([' ', '=']).next()?;
+    match (placeholder, path) {
+        _ if arg.get_long() == Some("project-name") => Some(Kind::Application),
+        ("APPLICATION", _) => Some(Kind::Application),
+        ("SERVICE", ["compose" | "up" | "down", ..]) => Some(Kind::ComposeService),
+        ("SERVICE" | "SERVICE|TASK", _) | ("NAME|ID", ["service", ..]) => Some(Kind::Service),
+        ("NODE", _) | ("NAME|ID", ["node", _]) => Some(Kind::Node),
+        ("CONTAINER", _) | ("NAME|ID", ["container", ..] | ["inspect"]) => Some(Kind::Container),
+        _ => None,
     }
+}
+
+type Lookup = Arc<dyn Fn(Kind) -> Option<BTreeSet<String>> + Send + Sync>;
+
+fn with_names(command: Command, path: &[&str], lookup: &Lookup) -> Command {
+    let command = command.mut_args(|arg| match (kind(path, &arg), Arc::clone(lookup)) {
+        (Some(kind), lookup) => arg.add(ArgValueCandidates::new(move || {
+            Vec::from_iter(lookup(kind).into_iter().flatten().map(CompletionCandidate::new))
+        })),
+        // Many arguments can be a path without having that type.
+        (None, _) if arg.get_action().takes_values() && arg.get_value_hint() == ValueHint::Unknown => {
+            arg.value_hint(ValueHint::AnyPath)
+        }
+        (None, _) => arg,
+    });
+    command.mut_subcommands(|subcommand| {
+        let name = subcommand.get_name().to_owned();
+        with_names(subcommand, &[path, &[&name]].concat(), lookup)
+    })
+}
+
+/// Prints the completions if a shell has asked for them, and returns whether one has.
+pub fn respond(
+    args: &[OsString],
+    definition: fn() -> Command,
+    lookup: impl Fn(Kind) -> Option<BTreeSet<String>> + Send + Sync + 'static,
+) -> bool {
+    let lookup: Lookup = Arc::new(lookup);
+    let completer = CompleteEnv::with_factory(|| with_names(definition(), &[], &lookup)).var(VARIABLE);
+    // An error means that nothing matches.
+    completer.try_complete(args, std::env::current_dir().ok().as_deref()).unwrap_or(true)
+}
+
+/// Asks the daemon for the names of a kind. `line` is the user's command line.
+pub async fn names(kind: Kind, line: &[OsString], context: &Context) -> Result<BTreeSet<String>> {
+    let services = async || context.client.get::<Vec<Service>>("/services").await;
+    let application = |service: &Service| service.spec.labels.get(LABEL_STACK).cloned();
+    let names = async {
+        Ok(match kind {
+            Kind::Application => services().await?.iter().filter_map(application).collect(),
+            Kind::Service => services().await?.into_iter().map(|it| it.spec.name).collect(),
+            Kind::ComposeService => {
+                let given = line.array_windows().find(|[flag, _]| flag == "-p" || flag == "--project-name");
+                let name = match given {
+                    Some([_, name]) => name.to_string_lossy().into_owned(),
+                    None => Files::default().name(context).await?,
+                };
+                let own = services().await?.into_iter().filter(|it| application(it).as_ref() == Some(&name));
+                own.map(|it| service_key(&it.spec).to_owned()).collect()
+            }
+            Kind::Node => context
+                .client
+                .get::<Vec<Node>>("/nodes")
+                .await?
+                .into_iter()
+                .map(|it| it.description.hostname)
+                .collect(),
+            Kind::Container => {
+                let all = context.client.get::<Vec<ContainerSummary>>("/containers/json?all=1").await?;
+                all.iter()
+                    .filter_map(|it| Some(it.names.first()?.trim_start_matches('/').to_owned()))
+                    .collect()
+            }
+        })
+    };
+    tokio::time::timeout(TIMEOUT, names).await.unwrap_or(Ok(BTreeSet::new()))
 }

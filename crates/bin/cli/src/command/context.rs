@@ -146,6 +146,9 @@ fn remove(name: &str, force: bool, choice: &EndpointOptions) -> Result<()> {
     if is_configured {
         config.set(endpoint::CURRENT_CONTEXT_KEY, None)?;
     }
+    if choice.saved_connection().as_deref() == Some(name) {
+        choice.set_connected(None)?;
+    }
     choice.store().remove(name)?;
     table::line(name);
     Ok(())
@@ -155,6 +158,9 @@ fn switch(name: &str, choice: &EndpointOptions) -> Result<()> {
     choice.entry(name)?;
     ConfigFile::read(&choice.config_dir)?
         .set(endpoint::CURRENT_CONTEXT_KEY, Some(name).filter(|name| *name != DEFAULT))?;
+    if crate::name::get() == crate::name::Name::Gantry {
+        choice.set_connected(None)?;
+    }
     table::line(name);
     eprintln!("Current context is now {name:?}");
     if choice.current() != name {

@@ -77,12 +77,12 @@ async fn listen(port: Option<u16>) -> Result<TcpListener> {
 /// argument. Instead, the browser opens a temporary page that redirects to `address`. Dropping the returned
 /// value deletes that page.
 pub fn open(address: &str) -> Option<tempfile::NamedTempFile> {
-    let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some());
-    let mut page = has_desktop.then(|| tempfile::Builder::new().suffix(".html").tempfile().ok())??;
+    let opener = gantry_client::platform::opener()?;
+    let mut page = tempfile::Builder::new().suffix(".html").tempfile().ok()?;
     let address = address.replace('&', "&amp;").replace('"', "%22");
     write!(page, "<!doctype html><meta http-equiv=refresh content=\"0;url={address}\">").ok()?;
     let nothing = Stdio::null;
-    let mut command = Command::new("xdg-open");
+    let mut command = Command::new(opener);
     // Best effort: the URL has already been printed.
     drop(command.arg(page.path()).stdin(nothing()).stdout(nothing()).stderr(nothing()).spawn());
     Some(page)

@@ -7,7 +7,6 @@ use crate::error::Error;
 use gantry_api::system::WarningKind;
 use gantry_endpoints::monitoring::{self, Alert, DiagnoseNetwork, ListAlerts, NetworkCheck};
 use serde_json::Value;
-use std::path::PathBuf;
 
 /// The check name, impact and fix for each kind of daemon warning.
 const WARNINGS: [(WarningKind, &str, &str, &str); 6] = [
@@ -74,20 +73,23 @@ impl Daemon {
     }
 
     /// Returns whether the daemon responded.
+    #[cfg(feature = "server")]
     pub fn is_running(&self) -> bool {
         self.info.is_ok()
     }
 
     /// Returns whether the daemon is rootless, or `None` if it did not respond.
+    #[cfg(feature = "server")]
     pub fn is_rootless(&self) -> Option<bool> {
         let mut options = self.info.as_ref().ok()?["SecurityOptions"].as_array()?.iter();
         Some(options.any(|option| option == "name=rootless"))
     }
 
     /// Returns the daemon's data root if that directory exists on this machine.
-    pub fn data_root(&self) -> Option<PathBuf> {
+    #[cfg(feature = "server")]
+    pub fn data_root(&self) -> Option<std::path::PathBuf> {
         let root = self.info.as_ref().ok()?["DockerRootDir"].as_str()?;
-        Some(PathBuf::from(root)).filter(|path| path.is_dir())
+        Some(std::path::PathBuf::from(root)).filter(|path| path.is_dir())
     }
 
     /// Runs the daemon and cluster checks.

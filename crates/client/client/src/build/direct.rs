@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Cursor, Seek, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -45,10 +46,11 @@ impl Dirs {
         };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let dir = rustix::fs::open(path, flags, Mode::empty()).map_err(failed)?;
-        let stat = rustix::fs::fstat(&dir).map_err(failed)?;
+        let dir = File::from(dir);
+        let stat = dir.metadata().map_err(Error::io("inspect the build context"))?;
         let path = std::path::absolute(path).ok().and_then(|path| path.into_os_string().into_string().ok());
-        let known = Dir { descriptor: dir.as_raw_fd(), device: stat.st_dev, inode: stat.st_ino, path };
-        self.open.push(dir);
+        let known = Dir { descriptor: dir.as_raw_fd(), device: stat.dev(), inode: stat.ino(), path };
+        self.open.push(dir.into());
         Ok(known)
     }
 

@@ -1,7 +1,7 @@
 //! Daemon transports: Unix socket, TCP, TLS and SSH.
 
 use crate::error::{Error, Result};
-use crate::host::{Host, Ssh, Tls};
+use crate::host::{Host, Ssh, Tls, reuse_arguments};
 use gantry_http_client::tls::{Trust, TrustError};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -10,6 +10,11 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::Semaphore;
+
+/// The sessions on a shared SSH connection. sshd allows ten by default, and `ssh` complains about each
+/// further one.
+static SHARED_SESSIONS: Semaphore = Semaphore::const_new(8);
 
 /// A bidirectional byte stream over any transport.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -48,10 +53,13 @@ fn through_ssh(ssh: &Ssh) -> io::Result<Box<dyn Stream>> {
     let mut command = tokio::process::Command::new("/bin/sh");
     // Ctrl-C is meant for the container, so ssh ignores SIGINT. A separate process group would prevent it
     // from prompting for a password.
+    command.args(["-c", "trap '' INT; exec ssh \"$@\"", "ssh"]);
+    let permit = SHARED_SESSIONS.try_acquire().ok();
     command
-        .args(["-c", "trap '' INT; exec ssh \"$@\"", "ssh"])
+        .args(permit.iter().flat_map(|_| reuse_arguments()))
         .args(ssh.arguments(crate::name::get().word()));
-    command.stdin(input).stdout(output).spawn()?;
+    let mut child = command.stdin(input).stdout(output).spawn()?;
+    gantry_task::spawn(async move { drop((child.wait().await, permit)) });
     Ok(Box::new(tokio::io::join(reader, writer)))
 }
 

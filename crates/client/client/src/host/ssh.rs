@@ -1,6 +1,30 @@
 //! Parses `ssh://user@host:port/socket` addresses and builds the `ssh` command line.
 
 use std::fmt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::process::Stdio;
+
+/// The environment variable that, with the value 0, leaves connection sharing to the user's SSH
+/// configuration.
+const REUSE_VARIABLE: &str = "GANTRY_SSH_REUSE";
+
+/// Returns the `ssh` arguments that keep a connection open for later commands (see `ssh_config(5)`).
+pub(crate) fn reuse_arguments() -> Vec<String> {
+    // A socket's path has at most 104 bytes, which rules out the home directory.
+    let uid = rustix::process::geteuid().as_raw();
+    let dir = format!("/tmp/gantry-ssh-{uid}");
+    drop(std::fs::DirBuilder::new().mode(0o700).create(&dir));
+    // Another user's socket in it could stand in for the server.
+    let is_private = std::fs::symlink_metadata(&dir)
+        .is_ok_and(|it| it.is_dir() && it.uid() == uid && it.mode() & 0o077 == 0);
+    if !is_private || std::env::var_os(REUSE_VARIABLE).is_some_and(|it| it == "0") {
+        return Vec::new();
+    }
+    // The probes end a connection that has not survived a laptop's sleep.
+    ["ControlMaster=auto", &format!("ControlPath={dir}/%C"), "ControlPersist=5m", "ServerAliveInterval=15"]
+        .map(|option| format!("-o{option}"))
+        .into()
+}
 
 /// The address of a daemon reached over SSH.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +85,19 @@ impl Ssh {
             port,
             socket: socket.map(str::to_owned),
         })
+    }
+
+    /// Returns the hostname, or the alias from the SSH configuration.
+    pub fn hostname(&self) -> &str {
+        &self.name
+    }
+
+    /// Has the next command log in again, so that it sees a change of the user's groups. Open sessions go on.
+    pub async fn disconnect(&self) {
+        let mut command = tokio::process::Command::new("ssh");
+        command.args(reuse_arguments()).args(["-O", "stop"]).args(self.login_arguments());
+        // This fails if no connection is open.
+        drop(command.stdin(Stdio::null()).output().await);
     }
 
     /// Returns the `ssh` arguments that come before the remote command.

@@ -1,14 +1,13 @@
 //! Writes a built image to the `--output` destinations. The daemon produces the archives.
 
 use super::output::{ExportFormat, Output};
-use super::unpack::{Owners, unpack_rootfs};
 use crate::client::{Call, Query, frames};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::output_file::write_out;
+use crate::unpack::{Owners, unpack};
 use gantry_api::build::BuiltImage;
 use gantry_client::build::layout;
-use gantry_linux::root::Root;
 use std::io;
 use std::path::Path;
 use tokio_util::io::SyncIoBridge;
@@ -33,7 +32,7 @@ pub async fn export(image: &BuiltImage, outputs: &[Output], context: &Context) -
             std::fs::create_dir_all(&dir)?;
             match form {
                 ExportFormat::Layout => layout::write(archive, &dir),
-                _ => unpack_rootfs(archive, &Root::open(&dir)?, Owners::Caller),
+                _ => unpack(archive, &dir, Owners::Caller, Path::to_owned).map(drop),
             }
         });
         written.await.map_err(io::Error::other).flatten().map_err(Error::io(operation))?;

@@ -5,6 +5,7 @@ use crate::command::container::path;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
+use crate::unpack::Owners;
 use base64::Engine as _;
 use clap::Args;
 use http::Method;
@@ -125,7 +126,6 @@ fn unpack(
     target: &Path,
     ownership: bool,
 ) -> Result<u64> {
-    let fail = |operation: &str| Error::io(format!("{operation} {}", target.display()));
     let into_dir = target.is_dir();
     if !into_dir && target.as_os_str().to_string_lossy().ends_with('/') && !target.exists() && !contents_only
     {
@@ -144,43 +144,15 @@ fn unpack(
     } else {
         target.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default()
     };
-    let root = gantry_linux::root::Root::open(&parent)
-        .map_err(|e| fail("open the parent directory of")(io::Error::other(e)))?;
-    let mut archive = tar::Archive::new(archive);
-    let mut bytes = 0;
-    for entry in archive.entries().map_err(fail("read the archive for"))? {
-        let mut entry = entry.map_err(fail("read the archive for"))?;
-        let inside = entry.path().map_err(fail("read the archive for"))?.into_owned();
-        let escape = || {
-            let shown = inside.display();
-            Error::Stream(format!("archive path {shown:?} escapes the destination directory"))
-        };
-        let rest = below_first(&inside).ok_or_else(escape)?;
-        let base = if contents_only && into_dir { PathBuf::new() } else { PathBuf::from(&renamed) };
-        let place = base.join(rest);
-        if place.as_os_str().is_empty() {
-            continue;
-        }
-        bytes += write_entry(&root, &place, &mut entry, ownership).map_err(|source| Error::Io {
-            operation: format!("write {}", parent.join(&place).display()),
-            source,
-        })?;
-    }
-    Ok(bytes)
+    let base = if contents_only && into_dir { Path::new("") } else { Path::new(&renamed) };
+    let owners = if ownership { Owners::Archive } else { Owners::Caller };
+    crate::unpack::unpack(archive, &parent, owners, |path| base.join(below_first(path)))
+        .map_err(Error::io(format!("write to {}", parent.display())))
 }
 
-/// Strips the first path component (the copied entry's name or `.`). Returns `None` if the path contains
-/// `..`.
-fn below_first(inside: &Path) -> Option<PathBuf> {
-    let mut rest = PathBuf::new();
-    for (index, part) in inside.components().filter(|part| *part != Component::RootDir).enumerate() {
-        match part {
-            Component::ParentDir => return None,
-            Component::Normal(name) if index > 0 => rest.push(name),
-            _ => {}
-        }
-    }
-    Some(rest)
+/// Strips the first path component, which is the copied entry's name or `.`.
+fn below_first(inside: &Path) -> PathBuf {
+    inside.components().filter(|part| *part != Component::RootDir).skip(1).collect()
 }
 
 /// A writer that counts the bytes written.
@@ -196,60 +168,6 @@ impl<W: io::Write> io::Write for CountingWriter<W> {
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
     }
-}
-
-fn write_entry<R: Read>(
-    root: &gantry_linux::root::Root,
-    place: &Path,
-    entry: &mut tar::Entry<'_, R>,
-    ownership: bool,
-) -> io::Result<u64> {
-    use rustix::fs::{AtFlags, Gid, Mode, Uid};
-    let header = entry.header();
-    let mode = header.mode().unwrap_or(0o644) & 0o7777;
-    // Without -a, ownership is not preserved, so setuid and setgid bits must be dropped.
-    let mode = if ownership { mode } else { mode & 0o777 };
-    let owner = (header.uid().unwrap_or(0) as u32, header.gid().unwrap_or(0) as u32);
-    let kind = header.entry_type();
-    let chown = |fd: rustix::fd::BorrowedFd<'_>| -> io::Result<()> {
-        if ownership {
-            rustix::fs::fchown(fd, Some(Uid::from_raw(owner.0)), Some(Gid::from_raw(owner.1)))?;
-        }
-        Ok(())
-    };
-    use std::os::fd::AsFd;
-    if kind.is_dir() {
-        let fd = root.mkdir_all(place, mode).map_err(io::Error::other)?;
-        chown(fd.as_fd())?;
-        rustix::fs::chmodat(&fd, ".", Mode::from_raw_mode(mode), AtFlags::empty())?;
-        return Ok(0);
-    }
-    if let Some(parent) = place.parent().filter(|p| !p.as_os_str().is_empty()) {
-        root.mkdir_all(parent, 0o755).map_err(io::Error::other)?;
-    }
-    if kind.is_file() || kind == tar::EntryType::Continuous {
-        match root.unlink(place) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io::Error::other(error)),
-            _ => {}
-        }
-        let mut file = root.create_new(place, mode).map_err(io::Error::other)?;
-        let count = io::copy(entry, &mut file)?;
-        chown(file.as_fd())?;
-        rustix::fs::fchmod(&file, Mode::from_raw_mode(mode))?;
-        return Ok(count);
-    }
-    if kind.is_symlink()
-        && let Some(target) = entry.link_name()?
-    {
-        match root.unlink(place) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io::Error::other(error)),
-            _ => {}
-        }
-        root.symlink(target.as_os_str(), place).map_err(io::Error::other)?;
-        return Ok(0);
-    }
-    eprintln!("WARNING: skipping {}: not a regular file, directory or symlink", place.display());
-    Ok(0)
 }
 
 async fn copy_in(
@@ -345,6 +263,7 @@ mod tests {
             header.as_gnu_mut().unwrap().name[..name.len()].copy_from_slice(name.as_bytes());
             header.set_size(content.len() as u64);
             header.set_mode(0o4755);
+            header.set_mtime(0);
             header.set_cksum();
             builder.append(&header, content.as_bytes()).unwrap();
         }
@@ -363,11 +282,8 @@ mod tests {
 
     #[test]
     fn the_first_part_of_a_path_is_the_name_of_what_was_copied() {
-        assert_eq!(below_first(Path::new("etc/a/b")), Some(PathBuf::from("a/b")));
-        assert_eq!(below_first(Path::new("./a/b")), Some(PathBuf::from("a/b")));
-        assert_eq!(below_first(Path::new("/etc/a")), Some(PathBuf::from("a")));
-        assert_eq!(below_first(Path::new("etc")), Some(PathBuf::new()));
-        assert_eq!(below_first(Path::new("etc/../x")), None);
+        let rests = ["etc/a/b", "./a/b", "/etc/a", "etc"].map(|it| below_first(Path::new(it)));
+        assert_eq!(rests, ["a/b", "a/b", "a", ""].map(PathBuf::from));
     }
 
     #[test]
@@ -377,8 +293,7 @@ mod tests {
         std::fs::create_dir(&inside).unwrap();
         assert!(unpack(&archive(&[("a/../../x", "evil")])[..], "a", false, &inside, false).is_err());
         std::os::unix::fs::symlink(dir.path(), inside.join("a")).unwrap();
-        // The absolute symlink resolves beneath the destination, so it cannot reach the real directory.
-        let _ = unpack(&archive(&[("a/x", "evil")])[..], "a", false, &inside, false);
+        assert!(unpack(&archive(&[("a/x", "evil")])[..], "a", false, &inside, false).is_err());
         assert!(!dir.path().join("x").exists());
     }
 }

@@ -28,6 +28,13 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 /// Creates a container, pulling its image according to `--pull`, and returns its ID.
 pub async fn create(settings: &Settings, request: &CreateBody, context: &Context) -> Result<String> {
+    let host = &request.host_config;
+    let mounts = host.mounts.iter().filter(|it| it.r#type == "bind").map(|it| it.source.as_str());
+    host.binds
+        .iter()
+        .filter_map(|it| it.split(':').next())
+        .chain(mounts)
+        .for_each(|it| context.check_bind_source(it));
     let Some(path) = &settings.cidfile else { return pull_and_create(settings, request, context).await };
     reserve_id_file(path)?;
     let id = pull_and_create(settings, request, context).await.inspect_err(|_| {

@@ -1,14 +1,13 @@
 //! `gantry export`
 
 use crate::client::{Call, frames};
-use crate::command::build::unpack::{Owners, unpack_rootfs};
 use crate::command::container::path;
 use crate::command::image::save::to_file_or_stdout;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::unpack::{Owners, unpack};
 use clap::Args;
 use gantry_endpoints::node::InspectBundle;
-use gantry_linux::root::Root;
 use serde_json::Value;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -61,19 +60,24 @@ async fn export_bundle(id: String, dir: PathBuf, context: &Context) -> Result<()
 
 /// Writes a bundle to a temporary directory and renames it to `dir`, so that `dir` is never incomplete.
 fn write_bundle(dir: &Path, config: &Value, archive: impl Read, owners: Owners) -> io::Result<()> {
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
     let dir = std::path::absolute(dir)?;
     // Other users must not reach the image's setuid programs or the environment in the configuration.
     let mut temporary = tempfile::Builder::new()
         .prefix(".gantry-bundle-")
         .permissions(std::fs::Permissions::from_mode(0o700))
         .tempdir_in(dir.parent().unwrap_or(&dir))?;
-    let bundle = Root::open(temporary.path())?;
-    bundle.mkdir("rootfs", 0o755)?;
+    let rootfs = temporary.path().join("rootfs");
+    std::fs::create_dir(&rootfs)?;
     // The umask must not keep the container's users out.
-    bundle.chmod("rootfs", 0o755)?;
-    unpack_rootfs(archive, &bundle.subroot("rootfs")?, owners)?;
-    serde_json::to_writer_pretty(bundle.create_new("config.json", 0o600)?, config)?;
+    std::fs::set_permissions(&rootfs, std::fs::Permissions::from_mode(0o755))?;
+    unpack(archive, &rootfs, owners, Path::to_owned)?;
+    let file = std::fs::File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(temporary.path().join("config.json"));
+    serde_json::to_writer_pretty(file?, config)?;
     std::fs::rename(temporary.path(), &dir)?;
     temporary.disable_cleanup(true);
     Ok(())

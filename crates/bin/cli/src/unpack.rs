@@ -1,35 +1,46 @@
-//! Extracts an image's files into a local directory.
+//! Extracts the files of an image or a container into a local directory.
 //!
-//! Images are untrusted, so every path is resolved beneath the destination. Extracted files are owned by the
-//! current user, unless [`Owners::Archive`] is used.
+//! Archives are untrusted, so no symlink below the destination is followed. Only POSIX calls are used.
 
-use gantry_linux::root::{FileTime, Links, Owner, Root};
-use std::ffi::OsStr;
+use rustix::fs::{self, AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
+use rustix::io::Errno;
+use std::fs::{File, Permissions};
 use std::io::{self, Read};
-use std::os::unix::ffi::OsStrExt;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use tar::{Entry, EntryType};
+
+const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// Who owns the extracted files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owners {
     /// The current user. Setuid and setgid bits and extended attributes are dropped.
     Caller,
-    /// The users in the archive, with setuid and setgid bits and file capabilities. Requires root, and a
-    /// destination that other users cannot reach.
+    /// The users in the archive, with setuid and setgid bits and file capabilities. Requires root.
     Archive,
 }
 
-/// Extracts a tar archive of a root file system.
-pub fn unpack_rootfs(archive: impl Read, root: &Root, owners: Owners) -> io::Result<()> {
-    let mut unpacker = Unpacker { root, owners, dirs: Vec::new() };
+/// Extracts a tar archive into the existing directory `dir`, and leaves unrelated files untouched. `rename`
+/// maps the paths in the archive to paths below `dir`. Returns the size of the files, in bytes.
+pub fn unpack(
+    archive: impl Read,
+    dir: &Path,
+    owners: Owners,
+    rename: impl Fn(&Path) -> PathBuf,
+) -> io::Result<u64> {
+    let mut unpacker =
+        Unpacker { root: fs::open(dir, DIRECTORY, Mode::empty())?, owners, dirs: Vec::new(), bytes: 0 };
+    let place = |path: &Path| clean(path).and_then(|_| clean(&rename(path)));
     let mut archive = tar::Archive::new(EndMarked(archive));
     for entry in archive.entries()? {
         let mut entry = entry?;
-        let Some(path) = clean(&entry.path()?)? else { continue };
+        let Some(path) = place(&entry.path()?)? else { continue };
         let is_link = entry.header().entry_type().is_hard_link();
-        let link = entry.link_name()?.filter(|_| is_link).map(|link| clean(&link)).transpose()?.flatten();
-        unpacker.put(&path, link.as_deref(), &mut entry)?;
+        let link = entry.link_name()?.filter(|_| is_link).map(|link| place(&link)).transpose()?.flatten();
+        let put = unpacker.put(&path, link.as_deref(), &mut entry);
+        put.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
     }
     unpacker.finish()
 }
@@ -66,45 +77,69 @@ impl<R: Read> Read for EndMarked<R> {
     }
 }
 
-/// Extracts files into a directory, leaving unrelated files untouched.
-struct Unpacker<'a> {
-    root: &'a Root,
+struct Unpacker {
+    root: OwnedFd,
     owners: Owners,
     /// Directory modes and timestamps, deferred until all files have been extracted.
-    dirs: Vec<(PathBuf, u32, FileTime)>,
+    dirs: Vec<(PathBuf, u32, Timestamps)>,
+    bytes: u64,
 }
 
-impl Unpacker<'_> {
-    /// Applies the deferred directory modes and timestamps.
-    fn finish(mut self) -> io::Result<()> {
-        // Process children before their parents.
-        self.dirs.sort_by(|(a, ..), (b, ..)| b.cmp(a));
-        for (path, mode, time) in self.dirs {
-            self.root.chmod(&path, mode)?;
-            self.root.set_times(&path, Links::Keep, (time, time))?;
-        }
-        Ok(())
+impl Unpacker {
+    /// Opens a directory below the root, and creates what is missing of it.
+    fn open_dir(&self, path: &Path) -> io::Result<OwnedFd> {
+        path.iter().try_fold(self.root.try_clone()?, |parent, name| {
+            let open = || fs::openat(&parent, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty());
+            match open() {
+                Err(Errno::NOENT) => {
+                    fs::mkdirat(&parent, name, Mode::from_raw_mode(0o755))?;
+                    Ok(open()?)
+                }
+                Err(Errno::LOOP | Errno::NOTDIR) => Err(io::Error::other(format!(
+                    "{} is a file or a symlink, not a directory",
+                    name.display()
+                ))),
+                opened => Ok(opened?),
+            }
+        })
     }
 
-    /// Gives a file the owner that it has in the archive. This clears setuid bits and file capabilities.
-    fn set_owner(&self, path: &Path, header: &tar::Header) -> io::Result<()> {
+    /// Returns the directory and the name of a file.
+    fn locate<'p>(&self, path: &'p Path) -> io::Result<(OwnedFd, &'p std::ffi::OsStr)> {
+        let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidData)?;
+        Ok((self.open_dir(parent)?, name))
+    }
+
+    /// Applies the deferred directory modes and timestamps.
+    fn finish(mut self) -> io::Result<u64> {
+        // Process children before their parents.
+        self.dirs.sort_by(|(a, ..), (b, ..)| b.cmp(a));
+        for (path, mode, times) in &self.dirs {
+            let dir = File::from(self.open_dir(path)?);
+            dir.set_permissions(Permissions::from_mode(*mode))?;
+            fs::futimens(&dir, times)?;
+        }
+        Ok(self.bytes)
+    }
+
+    /// Returns the owner to give a file, if any. Setting it clears setuid bits and file capabilities.
+    fn owner(&self, header: &tar::Header) -> io::Result<Option<(Option<Uid>, Option<Gid>)>> {
         if self.owners == Owners::Caller {
-            return Ok(());
+            return Ok(None);
         }
         // chown(2) takes the largest ID to mean "unchanged".
         let id =
             |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX).ok_or(io::ErrorKind::InvalidData);
-        let owner = Owner { uid: Some(id(header.uid()?)?), gid: Some(id(header.gid()?)?) };
-        Ok(self.root.chown(path, Links::Keep, owner)?)
+        Ok(Some((Some(Uid::from_raw(id(header.uid()?)?)), Some(Gid::from_raw(id(header.gid()?)?)))))
     }
 
-    fn set_capabilities(&self, path: &Path, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
+    fn set_capabilities(&self, path: &Path, file: &File, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
         const NAME: &[u8] = b"security.capability";
         let records = entry.pax_extensions()?.filter(|_| self.owners == Owners::Archive);
         for record in records.into_iter().flatten() {
             match record {
                 Ok(record) if record.key_bytes().strip_prefix(b"SCHILY.xattr.") == Some(NAME) => {
-                    self.root.set_xattr(path, Links::Keep, OsStr::from_bytes(NAME), record.value_bytes())?;
+                    fs::fsetxattr(file, NAME, record.value_bytes(), fs::XattrFlags::empty())?;
                 }
                 Ok(_) => {}
                 // The `tar` crate splits PAX records at every line feed.
@@ -116,58 +151,56 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    fn make_way(&self, path: &Path) -> io::Result<()> {
-        if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-            self.root.mkdir_all(parent, 0o755)?;
-        }
-        match self.root.unlink(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
-            _ => Ok(()),
-        }
-    }
-
     /// Writes one entry. For a hard link, `link` is the path of a previously written file.
     fn put(&mut self, path: &Path, link: Option<&Path>, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
-        let header = entry.header().clone();
+        let (header, (parent, name)) = (entry.header(), self.locate(path)?);
         let mode = header.mode()? & if self.owners == Owners::Archive { 0o7777 } else { 0o1777 };
-        let time = FileTime { seconds: header.mtime()?.cast_signed(), nanoseconds: 0 };
-        let kind = header.entry_type();
-        if kind.is_dir() {
-            self.root.mkdir_all(path, 0o755)?;
-            self.set_owner(path, &header)?;
-            self.dirs.push((path.to_owned(), mode, time));
-            return Ok(());
-        }
-        self.make_way(path)?;
-        if let Some(first) = link {
-            return Ok(self.root.hardlink(first, path)?);
-        }
-        match kind {
-            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                let mut file = self.root.create_new(path, mode)?;
-                io::copy(entry, &mut file)?;
-                self.set_owner(path, &header)?;
-                self.root.chmod(path, mode)?;
-                self.set_capabilities(path, entry)?;
+        let time = Timespec { tv_sec: header.mtime()?.cast_signed(), tv_nsec: 0 };
+        let times = Timestamps { last_access: time, last_modification: time };
+        let (kind, owner) = (header.entry_type(), self.owner(header)?);
+        let chown = || {
+            owner.map_or(Ok(()), |(uid, gid)| fs::chownat(&parent, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW))
+        };
+        let make_way =
+            || fs::unlinkat(&parent, name, AtFlags::empty()).or_else(|it| (it == Errno::NOENT).ok_or(it));
+        match (kind, link) {
+            (_, Some(first)) => {
+                let (first_parent, first_name) = self.locate(first)?;
+                make_way()?;
+                return Ok(fs::linkat(first_parent, first_name, &parent, name, AtFlags::empty())?);
             }
-            EntryType::Symlink => {
-                let target = entry.link_name()?.ok_or(io::ErrorKind::InvalidData)?;
-                self.root.symlink(target.as_os_str(), path)?;
-                self.set_owner(path, &header)?;
+            (EntryType::Directory, _) => {
+                self.open_dir(path)?;
+                self.dirs.push((path.to_owned(), mode, times));
+                return Ok(chown()?);
+            }
+            (EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse, _) => {
+                make_way()?;
+                let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+                let mut file = File::from(fs::openat(&parent, name, flags, Mode::from_raw_mode(0o600))?);
+                self.bytes += io::copy(entry, &mut file)?;
+                chown()?;
+                file.set_permissions(Permissions::from_mode(mode))?;
+                self.set_capabilities(path, &file, entry)?;
+            }
+            (EntryType::Symlink, _) => {
+                make_way()?;
+                fs::symlinkat(&*entry.link_name()?.ok_or(io::ErrorKind::InvalidData)?, &parent, name)?;
+                chown()?;
             }
             _ => {
                 eprintln!("WARNING: skipping {} because the file is a device or a pipe", path.display());
                 return Ok(());
             }
         }
-        Ok(self.root.set_times(path, Links::Keep, (time, time))?)
+        Ok(fs::utimensat(&parent, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    use std::os::unix::fs::MetadataExt;
 
     /// Builds a tar archive from names and contents. `a/` is a directory and `a -> b` is a hard link.
     fn tarball(entries: &[(&str, &str)]) -> Vec<u8> {
@@ -199,7 +232,9 @@ mod tests {
     }
 
     fn unpack(dir: &Path, archive: &[u8]) -> Result<(), String> {
-        unpack_rootfs(archive, &Root::open(dir).unwrap(), Owners::Caller).map_err(|error| error.to_string())
+        super::unpack(archive, dir, Owners::Caller, Path::to_owned)
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -222,11 +257,10 @@ mod tests {
     fn a_root_file_system_keeps_hard_links_and_must_be_complete() {
         let archive = tarball(&[("./a", "1"), ("./b -> ./a", "")]);
         let dir = tempfile::tempdir().unwrap();
-        let root = Root::open(dir.path()).unwrap();
-        unpack_rootfs(archive.as_slice(), &root, Owners::Caller).unwrap();
+        unpack(dir.path(), &archive).unwrap();
         assert_eq!(dir.path().join("b").metadata().unwrap().nlink(), 2);
-        let error = unpack_rootfs(&archive[..1024], &root, Owners::Caller).unwrap_err();
-        assert!(error.to_string().contains("incomplete"), "{error}");
+        let error = unpack(dir.path(), &archive[..1024]).unwrap_err();
+        assert!(error.contains("incomplete"), "{error}");
     }
 
     #[test]
@@ -234,8 +268,8 @@ mod tests {
         let outside = tempfile::tempdir().unwrap();
         let dir = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(outside.path(), dir.path().join("way")).unwrap();
-        // Resolved beneath the destination, the symlink is dangling.
         assert!(unpack(dir.path(), &tarball(&[("way/file", "x")])).is_err());
+        assert!(unpack(dir.path(), &tarball(&[("way/", "")])).unwrap_err().contains("not a directory"));
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
 
         let mut bad = tarball(&[("aa/file", "x")]);
