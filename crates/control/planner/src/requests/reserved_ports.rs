@@ -3,15 +3,16 @@
 //! The ports of other host processes change too quickly for the cluster state. Each node protects those
 //! itself, by leaving a port that is in use out of its routing mesh.
 
-use crate::assignment::ingress_config;
 use crate::constraint::Constraints;
 use crate::error::ValidationError;
 use crate::state::State;
 use gantry_model::http_ingress::{application, uses_http_ingress};
+use gantry_model::ingress_config::{DEFAULT_NAME, IngressConfig};
 use gantry_model::node::Node;
 use gantry_model::overlay::Transport;
 use gantry_model::ports::{CLUSTER, FORMATION, PROBE, RELAY, VXLAN, WAKE, WIREGUARD};
 use gantry_model::service::{PortConfig, PublishMode, ServiceSpec};
+use gantry_resources::Resource;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -45,7 +46,10 @@ pub fn check(state: &State, spec: &ServiceSpec, port: &PortConfig) -> Result<(),
     if listening(|node| &node.description.engine.http_ingress_listeners).is_none() {
         return Ok(());
     }
-    if let Some(host) = ingress_config(state).as_ref().and_then(|it| it.dashboard.hostnames.first()) {
+    if let Some(stored) = state.resources().of_kind(IngressConfig::KIND).get(DEFAULT_NAME)
+        && let Ok(config) = stored.typed::<IngressConfig>()
+        && let Some(host) = config.spec.dashboard.hostnames.first()
+    {
         return refuse(format!(
             "HTTP ingress listens on it for the dashboard at {host}. Publish another port, or give the service \
              a hostname instead"
