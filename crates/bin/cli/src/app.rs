@@ -491,7 +491,7 @@ mod tests {
     fn help_lists_each_command_once_in_a_group() {
         let mut root = definition();
         let help = root.render_help().to_string();
-        assert!(help.contains("\nApplication Commands:\n  up  "), "{help}");
+        assert!(help.contains("\nApplication Commands:\n  catalog  "), "{help}");
         for command in root.get_subcommands() {
             let rows = help.matches(&format!("\n  {} ", command.get_name())).count();
             assert_eq!(rows, usize::from(!command.is_hide_set()), "{}", command.get_name());
