@@ -85,7 +85,8 @@ async fn a_manager_whose_log_is_empty_begins_anew() {
     .await;
     one.stop().await;
     until("writes go on", Duration::from_secs(10), || async {
-        three.cluster.create_service(service("after", "image", 1)).await.is_ok()
+        let created = three.cluster.create_service(service("after", "image", 1)).await;
+        created.inspect_err(|error| eprintln!("write failed: {error}")).is_ok()
     })
     .await;
 }
