@@ -253,6 +253,10 @@ fn as_seen(manager: &Manager, node: &Node) -> Node {
         } else if status.leader || status.reachability.is_none() {
             status.reachability = Some(Reachability::Reachable);
         }
+        // Only a manager itself knows that it lost its log, until the leader handles its request to rejoin.
+        if node.id == *manager.store.id() && manager.store.embedded().is_some_and(|raft| raft.is_joining()) {
+            status.reachability = Some(Reachability::Unreachable);
+        }
     }
     node
 }

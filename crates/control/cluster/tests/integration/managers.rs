@@ -75,14 +75,15 @@ async fn a_manager_whose_log_is_empty_begins_anew() {
     })
     .await;
     assert_eq!(three.id(), id);
-    // It counts as a member again, so the others can now lose one manager.
-    until("all managers are reachable", WAIT_TIMEOUT, || async {
-        let nodes = two.cluster.nodes().await.unwrap_or_default();
-        nodes.iter().all(|n| {
-            n.manager_status.as_ref().is_some_and(|s| s.reachability == Some(Reachability::Reachable))
+    // Once it reports itself as reachable, it can vote again, so the cluster can lose one manager.
+    for manager in [&three, &two] {
+        until("all managers are reachable", WAIT_TIMEOUT, || async {
+            let nodes = manager.cluster.nodes().await.unwrap_or_default();
+            let statuses = nodes.iter().filter_map(|node| node.manager_status.as_ref());
+            statuses.filter(|status| status.reachability == Some(Reachability::Reachable)).count() == 3
         })
-    })
-    .await;
+        .await;
+    }
     one.stop().await;
     until("writes go on", Duration::from_secs(10), || async {
         let created = three.cluster.create_service(service("after", "image", 1)).await;
