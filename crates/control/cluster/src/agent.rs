@@ -37,6 +37,7 @@ use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{Empty, Payload};
 use crate::request::{AttachRequest, Attachment, Reply};
 use crate::rpc::leader::LeaderClient;
+use crate::rpc::stream::StreamDialer;
 use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, TaskId};
 use gantry_model::node::{NodeRole, TlsInfo};
 use gantry_model::task::{Goal, Task};
@@ -114,6 +115,7 @@ struct Shared {
     addresses: watch::Sender<NodeAddresses>,
     link: watch::Sender<ConnectionState>,
     reports: Arc<Reports>,
+    streams: StreamDialer,
     tracker: TrackerClient,
     /// Signaled when the image tracker has a new request.
     image_request: tokio::sync::Notify,
@@ -155,6 +157,7 @@ impl Agent {
         let saved = gantry_task::spawn_blocking(move || disk::load(&dir, &keystore))
             .await
             .map_err(|e| Error::from_cause("read the agent state file", &e))??;
+        let streams = StreamDialer::new(config.credentials.clone(), config.calls.clone());
         let shared = Shared {
             assignment: watch::Sender::new(saved.as_ref().map(|saved| {
                 Arc::new(ReceivedAssignment { assignment: saved.assignment.clone(), index: 0 })
@@ -169,7 +172,8 @@ impl Agent {
             addresses: watch::Sender::new(config.addresses.clone()),
             link: watch::Sender::default(),
             reports: Arc::new(Reports::new(saved.map(|saved| saved.statuses).unwrap_or_default())),
-            tracker: TrackerClient::new(config.credentials.clone(), config.calls.clone()),
+            tracker: TrackerClient::new(streams.clone(), config.calls.clone()),
+            streams,
             image_request: tokio::sync::Notify::new(),
             reported_volumes: tokio::sync::Mutex::default(),
             disk: Arc::default(),
@@ -187,6 +191,11 @@ impl Agent {
         tasks.spawn(gantry_task::boxed(logs::sweep(agent.clone())));
         tasks.spawn(gantry_task::boxed(session::run(agent.clone())));
         Ok(agent)
+    }
+
+    /// Returns the dialer for streams to other nodes.
+    pub(crate) fn streams(&self) -> &StreamDialer {
+        &self.shared.streams
     }
 
     /// Returns the client of the leader's image tracker.

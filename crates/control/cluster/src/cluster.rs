@@ -191,7 +191,7 @@ impl Cluster {
     ///
     /// Fails if this node is not an active cluster member, or reaches no manager.
     pub async fn open_stream_to_manager(&self, service: &str) -> Result<crate::NodeStream> {
-        self.image_tracker()?.streams.open_to_manager(service).await
+        self.inside()?.agent().streams().open_to_manager(service).await
     }
 
     /// Lets a node fetch the images of a one-off container from other nodes.

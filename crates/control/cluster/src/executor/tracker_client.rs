@@ -1,7 +1,6 @@
 //! Cluster operations that an executor needs to exchange images with other nodes.
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::identity::tls::Credentials;
 use crate::proto::Payload;
 use crate::proto::images_client::ImagesClient;
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
@@ -21,13 +20,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The client of the leader's image tracker. Cheap to clone.
 #[derive(Clone)]
 pub struct TrackerClient {
-    pub(crate) streams: StreamDialer,
+    streams: StreamDialer,
     calls: LeaderClient,
 }
 
 impl TrackerClient {
-    pub(crate) fn new(credentials: Credentials, calls: LeaderClient) -> Self {
-        Self { streams: StreamDialer::new(credentials, calls.clone()), calls }
+    pub(crate) fn new(streams: StreamDialer, calls: LeaderClient) -> Self {
+        Self { streams, calls }
     }
 
     pub(crate) async fn call<T: DeserializeOwned>(&self, call: &Call) -> Result<T> {
