@@ -140,8 +140,9 @@ impl Restic {
         if output.status.code() == Some(NOT_FOUND) {
             return Err(ResticError::NotInstalled);
         }
+        let text = String::from_utf8_lossy(&output.stderr);
         let message =
-            cause(&String::from_utf8_lossy(&output.stderr)).unwrap_or_else(|| output.status.to_string());
+            refused_credentials(&text).or_else(|| cause(&text)).unwrap_or_else(|| output.status.to_string());
         Err(ResticError::Failed { command, url: self.0.url(), message, code: output.status.code() })
     }
 
@@ -374,6 +375,18 @@ fn is_missing(error: &ResticError) -> bool {
         && (message.contains("does not exist") || message.contains("no such file or directory"))
 }
 
+/// Explains the S3 errors `SignatureDoesNotMatch` and `InvalidAccessKeyId`. After them, restic asks whether
+/// there is a repository, which misleads.
+fn refused_credentials(output: &str) -> Option<String> {
+    let output = output.to_ascii_lowercase();
+    let wrong = [
+        ("request signature we calculated", "secret access key"),
+        ("access key id you provided", "access key ID"),
+    ];
+    let (_, what) = wrong.into_iter().find(|(text, _)| output.contains(text))?;
+    Some(format!("the S3 server refuses the {what}. Correct it in the backup settings"))
+}
+
 /// Returns the cause of a failure in one line, without the retries and the Go stack trace around it.
 fn cause(output: &str) -> Option<String> {
     let all = Vec::from_iter(output.lines());
@@ -393,6 +406,13 @@ fn cause(output: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wrong_s3_credentials_are_not_a_missing_repository() {
+        let output = "Fatal: unable to open config file: Stat: The Access Key Id you provided does not exist";
+        assert!(refused_credentials(output).unwrap().contains("refuses the access key ID"));
+        assert_eq!(refused_credentials("Fatal: wrong password or no key found"), None);
+    }
 
     #[test]
     fn the_cause_is_found_among_retries_and_stack_frames() {
