@@ -173,6 +173,9 @@ fn deployment(
         None => format!("by {user}"),
     };
     let subject = match release {
+        Some(number) if source.is_some_and(|it| it.spec.is_rollback) => {
+            format!("The rollback of {name} (release {number}) {origin}")
+        }
         Some(number) => format!("The deployment of release {number} of {name} {origin}"),
         None => format!("A deployment of {name} {origin}"),
     };

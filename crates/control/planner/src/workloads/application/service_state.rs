@@ -352,8 +352,13 @@ fn has_failed(task: &Task) -> bool {
 fn readiness(service: &Service) -> String {
     let Some(container) = &service.spec.task_template.container_spec else { return String::new() };
     let ports: Vec<String> = container.ready_ports.iter().map(ToString::to_string).collect();
-    match container.healthcheck {
-        Some(_) => "its health check has not passed".to_owned(),
+    match &container.healthcheck {
+        Some(check) => {
+            let or = |value: i64, default: i64| if value > 0 { value } else { default };
+            let attempts = or(check.interval, 30_000_000_000).saturating_mul(or(check.retries, 3));
+            let seconds = (check.start_period.saturating_add(attempts) / 1_000_000_000).max(1);
+            format!("its health check has not passed, and has about {seconds}s in all")
+        }
         None if ports.is_empty() => String::new(),
         None => format!("nothing is listening on port {} yet", ports.join(", ")),
     }
