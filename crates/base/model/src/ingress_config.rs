@@ -10,6 +10,17 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// The name of the cluster's only `ingress-config` resource, and of the default servers transport.
 pub const DEFAULT_NAME: &str = "default";
 
+/// Returns whether `name` consists of DNS labels with letters, digits and inner hyphens (RFC 1123, section
+/// 2.1).
+pub fn is_dns_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    name.len() <= 253 && name.split('.').all(is_label)
+}
+
 /// The options of a middleware. The keys are those of the labels below `traefik.http.middlewares.NAME`.
 pub type MiddlewareOptions = BTreeMap<String, String>;
 

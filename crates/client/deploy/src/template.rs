@@ -8,7 +8,7 @@ mod passwords;
 
 use crate::error::{Error, Result};
 use crate::{routes, untrusted};
-use gantry_compose::{Host, Project, ReadError, Request, Variables};
+use gantry_compose::{Host, LoadedProject, ReadError, Request, Variables};
 use gantry_resources::catalog::{CatalogTemplate, is_website};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -86,9 +86,6 @@ impl Parameter {
     }
 
     fn check(&self, value: &str) -> Result<()> {
-        let is_label = |label: &str| {
-            !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        };
         let (is_valid, expected) = match self.kind {
             _ if value.is_empty() && self.default == "" => return Ok(()),
             Kind::String => (!value.is_empty() && is_printable(value), "one line of text".to_owned()),
@@ -96,9 +93,10 @@ impl Parameter {
             Kind::Boolean => (matches!(value, "true" | "false"), "true or false".to_owned()),
             Kind::Choice => (self.options.iter().any(|it| it == value), self.options.join(" or ")),
             Kind::Port => (value.parse::<u16>().is_ok_and(|it| it > 0), "a port from 1 to 65535".to_owned()),
-            Kind::Hostname => {
-                (value.split('.').all(is_label), "a hostname, such as app.example.org".to_owned())
-            }
+            Kind::Hostname => (
+                gantry_model::ingress_config::is_dns_name(value),
+                "a hostname, such as app.example.org".to_owned(),
+            ),
             Kind::Size => (
                 crate::units::parse_bytes(value).is_ok_and(|it| it >= 1 << 20),
                 "a size, such as 2g".to_owned(),
@@ -146,8 +144,8 @@ pub fn object_name(application: &str, key: &str) -> String {
 }
 
 /// Loads a self-contained Compose file as the application `name`.
-pub fn load(text: &str, name: &str, variables: Variables) -> Result<Project> {
-    Ok(gantry_compose::load(&request(name), &Sandbox(text, variables))?.project)
+pub fn load(text: &str, name: &str, variables: Variables) -> Result<LoadedProject> {
+    Ok(gantry_compose::load(&request(name), &Sandbox(text, variables))?)
 }
 
 impl Template {
@@ -250,10 +248,10 @@ impl Template {
     }
 
     /// Returns the project of the application `name`. Each password is a generated secret.
-    pub fn project(&self, text: &str, name: &str, values: &Variables) -> Result<Project> {
+    pub fn project(&self, text: &str, name: &str, values: &Variables) -> Result<LoadedProject> {
         let passwords = Vec::from_iter(self.passwords());
         let variables = values.clone().into_iter().chain(passwords::placeholders(&passwords)).collect();
-        let mut project = match &self.dokploy {
+        let LoadedProject { mut project, unset } = match &self.dokploy {
             Some(config) => config.load(text, name, &variables)?,
             None => load(text, name, variables)?,
         };
@@ -298,13 +296,14 @@ impl Template {
             routes::set_hosts(service, &hosts);
         }
         passwords::move_to_secrets(&mut project, &passwords)?;
-        Ok(project)
+        Ok(LoadedProject { project, unset })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gantry_compose::Project;
 
     const HEAD: &str = "x-template:
   parameters:
@@ -321,7 +320,7 @@ mod tests {
             let template = Template::parse(&text)?;
             template.project(&text, "app", &template.values(&given, &Variables::default())?)
         };
-        load().map_err(|error| error.sentence())
+        load().map(|it| it.project).map_err(|error| error.sentence())
     }
 
     #[test]
@@ -346,7 +345,8 @@ mod tests {
         let text = "x-template: {parameters: [{name: db_key, type: password}]}
 services: {a: {image: i, secrets: [db_key]}}
 secrets: {db_key: {external: true}}";
-        let project = Template::parse(text).unwrap().project(text, "crm", &Variables::default()).unwrap();
+        let project =
+            Template::parse(text).unwrap().project(text, "crm", &Variables::default()).unwrap().project;
         assert_eq!(project.secrets["db_key"].name, "crm_db-key");
     }
 

@@ -104,6 +104,8 @@ pub fn progress(transfer: &TransferStatus) -> String {
     let source = if transfer.source.is_empty() { "the registry" } else { &transfer.source };
     match transfer.received.saturating_mul(100).checked_div(transfer.total) {
         Some(percent) => {
+            // Each change is a line of its own in a log.
+            let percent = percent / 10 * 10;
             format!("receiving from {source} ({percent}% of {})", units::size(transfer.total.cast_signed()))
         }
         None => format!("receiving from {source}"),

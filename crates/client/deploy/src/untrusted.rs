@@ -28,7 +28,7 @@ pub fn check(project: &Project, subject: &str) -> Result<()> {
 /// Loads a Compose file as the application `app`.
 #[cfg(test)]
 pub fn load(text: &str) -> Project {
-    crate::template::load(text, "app", Default::default()).unwrap()
+    crate::template::load(text, "app", Default::default()).unwrap().project
 }
 
 #[cfg(test)]

@@ -164,7 +164,8 @@ mod tests {
             all.extend(others.map(|(key, value)| (key.to_owned(), value.to_owned())));
             for values in [plain, all] {
                 let project = project(name, "db", &values).unwrap();
-                let again = crate::template::load(&project.to_yaml(), "db", Variables::new()).unwrap();
+                let again =
+                    crate::template::load(&project.to_yaml(), "db", Variables::new()).unwrap().project;
                 assert!(again.configs.values().all(|it| !it.content.is_empty()), "{name}");
                 let [first, second] = [project, again].map(|it| application(&it, &Facts::default()).unwrap());
                 assert!(first.ignored.is_empty(), "{name}: {:?}", first.ignored);

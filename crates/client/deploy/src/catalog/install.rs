@@ -7,8 +7,8 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::template::object_name;
 use crate::up::{self, Options, Origin};
-use crate::{project, routes};
-use gantry_compose::{Project, Variables};
+use crate::{project, remote, routes};
+use gantry_compose::{LoadedProject, Project, Variables};
 use gantry_endpoints::applications::{IngressRoute, ListRoutes};
 use serde_json::Value;
 
@@ -37,10 +37,10 @@ pub async fn install(
         shown_passwords: shown.map(|it| (object_name(name, &it.name), it.name.clone())).collect(),
         ..Origin::default()
     };
-    let mut project = load(entry, file, name, &values)?;
+    let mut project = load(entry, file, name, &values, context)?;
     check_routes_are_free(&project, context).await?;
-    // Do not record a Compose file that does not exist.
-    project.files.clear();
+    // Neither record nor cite a Compose file that does not exist.
+    (project.files, project.locations) = Default::default();
     project.dir.clone_from(&origin.text);
     let if_running = if options.replace { IfRunning::Cancel } else { IfRunning::Wait };
     up::run(project, &Options { dry_run: options.dry_run, if_running, ..Options::exact(origin) }, context)
@@ -65,8 +65,9 @@ async fn check_routes_are_free(project: &Project, context: &Context) -> Result<(
 }
 
 /// Loads an untrusted template, and records its parameters for the next installation.
-fn load(entry: &Entry, file: &str, name: &str, values: &Variables) -> Result<Project> {
-    let mut project = entry.template.project(file, name, values)?;
+fn load(entry: &Entry, file: &str, name: &str, values: &Variables, context: &Context) -> Result<Project> {
+    let LoadedProject { mut project, unset } = entry.template.project(file, name, values)?;
+    remote::warn_unset_with(&unset, "The template has no parameter for it", context);
     let labels = [
         (LABEL_TEMPLATE, entry.name.clone()),
         (LABEL_VALUES, serde_json::json!(values).to_string()),

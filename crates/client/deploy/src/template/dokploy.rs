@@ -9,7 +9,7 @@ use super::{Parameter, load};
 use crate::error::{Error, Result};
 use crate::routes;
 use gantry_compose::model::{self, FileMount, MountKind, Volume};
-use gantry_compose::{Project, Variables};
+use gantry_compose::{LoadedProject, Project, Variables};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -121,15 +121,18 @@ fn with_braces(text: &str, is_defined: impl Fn(&str) -> bool) -> String {
 }
 
 /// Interpolates the entries of `.env` with each other, as Compose does. A table has no order, so each pass
-/// resolves one more link of a chain of references.
-fn interpolate(entries: &Variables, budget: &mut Budget) -> Result<Variables> {
-    let mut known = Variables::new();
+/// resolves one more link of a chain of references. Also returns the unknown names that have no default.
+fn interpolate(entries: &Variables, budget: &mut Budget) -> Result<(Variables, BTreeSet<String>)> {
+    let (mut known, mut unknown) = (Variables::new(), BTreeSet::new());
     for _ in 0..MAX_PASSES {
         let mut next = Variables::new();
         for (name, text) in entries {
             let parts = text.split("$$").map(|part| {
                 budget.substitute(&with_braces(part, |it| entries.contains_key(it)), |_, reference| {
                     let (other, default) = reference.split_once(":-").unwrap_or((reference, ""));
+                    if other == reference && (other == name || !entries.contains_key(other)) {
+                        unknown.insert(other.escape_debug().to_string());
+                    }
                     let found = known.get(other).filter(|it| other != name && !it.is_empty());
                     Ok(Some(found.map_or(default, String::as_str).to_owned()))
                 })
@@ -140,7 +143,7 @@ fn interpolate(entries: &Variables, budget: &mut Budget) -> Result<Variables> {
             break;
         }
     }
-    Ok(known)
+    Ok((known, unknown))
 }
 
 /// Reads a `template.toml`.
@@ -182,7 +185,7 @@ pub(super) fn parse(toml: &str) -> Result<(Vec<Parameter>, Config)> {
 
 impl Config {
     /// Loads the Compose file as the application `name`. `values` has those of all parameters.
-    pub fn load(&self, compose: &str, name: &str, values: &Variables) -> Result<Project> {
+    pub fn load(&self, compose: &str, name: &str, values: &Variables) -> Result<LoadedProject> {
         let mut budget = Budget::default();
         let value_of = |reference: &str| values.get(reference.strip_prefix(PARAMETER)?);
         let mut entries = Variables::from([("APP_NAME".to_owned(), name.to_owned())]);
@@ -197,11 +200,13 @@ impl Config {
             let path = Path::new(FILES_DIR).join(fill_in(&file.file_path)?.trim_start_matches('/'));
             files.insert(PathBuf::from_iter(path.components()), fill_in(&file.content)?);
         }
-        let mut project = load(compose, name, interpolate(&entries, &mut budget)?)?;
+        let (variables, mut unknown) = interpolate(&entries, &mut budget)?;
+        let LoadedProject { mut project, unset } = load(compose, name, variables)?;
+        unknown.extend(unset);
         keep_apart(&mut project);
         replace_mounts(&mut project, files)?;
         self.add_routes(&mut project, values)?;
-        Ok(project)
+        Ok(LoadedProject { project, unset: Vec::from_iter(unknown) })
     }
 
     fn add_routes(&self, project: &mut Project, values: &Variables) -> Result<()> {
@@ -313,10 +318,19 @@ mod tests {
             template.hostnames().map(|it| (it.to_owned(), format!("{}.test", it.replace('_', "-"))));
         let values = template.values(&hostnames.collect(), &Default::default()).unwrap();
         let project = template.project(compose, "app", &values).map_err(|it| it.sentence())?;
-        Ok((template, project))
+        Ok((template, project.project))
     }
 
     const WEB: &str = "services: {web: {image: i, env_file: .env}, api: {image: i}}";
+
+    #[test]
+    fn unknown_variables_are_reported() {
+        let toml = r#"config.env = {A = "${TYPO}", B = "${A}${OTHER:-b}"}"#;
+        let stored = CatalogTemplate { dokploy: Some(toml.to_owned()), ..CatalogTemplate::default() };
+        let compose = "services: {web: {image: i, command: ['${B}', '${MISSING}']}}";
+        let loaded = Template::from_stored(&stored).unwrap().project(compose, "app", &Default::default());
+        assert_eq!(loaded.unwrap().unset, ["MISSING", "TYPO"]);
+    }
 
     #[test]
     fn all_forms_of_env_give_the_same_variables() {

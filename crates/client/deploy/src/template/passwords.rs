@@ -165,7 +165,11 @@ mod tests {
     - {{name: unused, type: password}}
 {body}"
         );
-        Template::parse(&text).unwrap().project(&text, "app", &Default::default()).map_err(|it| it.sentence())
+        Template::parse(&text)
+            .unwrap()
+            .project(&text, "app", &Default::default())
+            .map(|it| it.project)
+            .map_err(|it| it.sentence())
     }
 
     #[test]
