@@ -98,6 +98,7 @@ fn hostname(nodes: &Nodes) {
     assert!(cli.fails(&take).err.contains("--dashboard-release"));
     let response = curl(&["-k", "-H", &format!("Host: {HOST}"), &format!("https://{}/", nodes.address(3))]);
     assert!(response.starts_with("410"), "the catch-all route got the request: {response}");
+    assert!(cli.fails("service update -d --publish-add 443:80 greedy").err.contains("--dashboard-release"));
     assert!(cli.fails("resource rm ingress-config default").err.contains("--dashboard-release"));
     assert!(cli.fails("ingress update --dashboard-release other.example").err.contains("not a former"));
     cli.ok(&format!("ingress update --dashboard-release {HOST}."));
@@ -143,8 +144,12 @@ fn setup(nodes: &Nodes) {
     cli.ok(&format!("resource rm certificate {HOST}"));
     await_status(nodes, 1, "/", &[], "200");
     assert!(curl(&["-k", &info]).starts_with("401"), "a stranger has closed the listener");
-    await_status(nodes, 1, "/api/here/_ping", &as_ada, "200");
-    assert!(curl(&["-k", &info]).starts_with("000"));
+    // The hostname may lead to another manager.
+    await_status(nodes, 2, "/api/here/_ping", &as_ada, "200");
+    wait::until("the listener is closed", WAIT_TIMEOUT, || {
+        let response = curl(&["-k", &info]);
+        wait::that(response.starts_with("000"), response)
+    });
 
     let spec = json!({"Spec": {"Dashboard": {"Hostnames": [HOST], "Allow": ["192.0.2.0/24"]}}}).to_string();
     let put = ["-H", &header, "-X", "PUT", "--json", &spec];

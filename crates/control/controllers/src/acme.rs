@@ -22,7 +22,6 @@ use gantry_model::http_ingress::{
 use gantry_model::ingress_config::AcmeConfig;
 use gantry_model::secret::{DataSpec, Secret};
 use gantry_planner::acme::{PlaceOrder, decide};
-use gantry_planner::assignment::ingress_config;
 use gantry_planner::{Ids, State};
 use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRecord};
 use http_body_util::BodyExt;
@@ -195,7 +194,7 @@ impl Controller for AcmeController {
     }
 
     fn plan(&mut self, state: &State, (is_busy, mut ids): (bool, Ids), now: Timestamp) -> Step<Effect> {
-        let account = ingress_config(state).unwrap_or_default().acme.clone();
+        let account = state.ingress_config().unwrap_or_default().acme.clone();
         let server = account.directory().unwrap_or_default().to_owned();
         let spec = Certificate { server, has_dns_provider: self.acme.dns.is_some() };
         let hosts = self.hosts.owners(state);
@@ -255,7 +254,7 @@ async fn place(acme: Arc<Acme>, account: AcmeConfig, PlaceOrder { host, failures
         true
     };
     // After a change of the account, the failure says nothing about the next order.
-    let config = acme.cluster.known_state().and_then(|state| ingress_config(&state));
+    let config = acme.cluster.known_state().and_then(|state| state.ingress_config());
     if config.is_some_and(|config| config.acme != account) {
         return;
     }

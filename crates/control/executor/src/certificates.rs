@@ -6,7 +6,6 @@ use gantry_model::secret::Secret;
 use gantry_model::shared::Shared;
 use gantry_planner::State;
 use gantry_planner::acme::StoredCertificate;
-use gantry_planner::assignment::ingress_config;
 use gantry_router::labels::{self, NamedMiddlewares};
 use std::collections::BTreeMap;
 
@@ -57,7 +56,7 @@ impl TlsHosts {
         let specs = state.persistent_services().map(|service| &service.spec);
         let routed = specs.filter(|spec| http_ingress::uses_http_ingress(spec));
         let services: Vec<_> = routed.map(HttpIngressService::from_labels).collect();
-        let config = ingress_config(state).unwrap_or_default();
+        let config = state.ingress_config().unwrap_or_default();
         if services != self.services || config != self.config {
             let named = NamedMiddlewares::new(&config, services.iter());
             let hosts = services.iter().map(|it| (it.name.clone(), labels::read(it, &named).tls_hosts(it)));

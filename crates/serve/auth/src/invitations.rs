@@ -93,7 +93,8 @@ pub async fn accept_first(
     }
     let grant = "administrator".parse().map_err(|error| ApiError::internal(format!("{error}")))?;
     let user = User { name: user, grants: vec![grant], ..User::default() };
-    create_user(authorizer, audit_event, user, password, Vec::new()).await
+    // The link of another manager may be in use at the same time.
+    create_user(authorizer, audit_event, user, password, vec![Step::NoUsers]).await
 }
 
 async fn create_user(

@@ -315,7 +315,7 @@ impl Access {
                     .is_some_and(|policy| policy.permissions(identity, dashboard.cluster.now()).is_ok());
             let is_shut_out = session.closed.is_cancelled()
                 || session.way == AccessMode::Hostname
-                    && !crate::hostname::allows(dashboard, session.principal.audit_event.source);
+                    && !crate::hostname::is_allowed(dashboard, session.principal.audit_event.source);
             if is_shut_out
                 || !has_rights
                 || session.signed.as_ref().is_some_and(|signed| !self.stands(dashboard, signed))

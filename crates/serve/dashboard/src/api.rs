@@ -2,13 +2,13 @@
 
 use crate::Dashboard;
 use crate::access::WEBSOCKET_PROTOCOL;
-use crate::signed_token::SignedToken;
 use crate::{Session, Site};
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, future, stream};
 use gantry_auth::{Principal, forwarded_identity};
+use gantry_endpoints::Endpoint;
 use gantry_http_server::websocket::{self, Handshake, Payload};
 use gantry_http_server::{ApiError, Hijack, Reply};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
@@ -132,16 +132,18 @@ async fn send(
     gantry_http_client::send_over(stream, request).await.map_err(failed)
 }
 
-/// Revokes a session on another manager, on a best-effort basis.
-pub async fn end_at(dashboard: Arc<Dashboard>, node: String, SignedToken { id, until, .. }: SignedToken) {
-    let request = Request::post(format!("/gantry/dashboard/end?id={id}&until={until}")).body(Body::empty());
-    let Ok(request) = request else { return };
-    if let Err(error) = ask(&dashboard, &node, request).await {
-        tracing::debug!(
-            node,
-            error = error.message,
-            "failed to revoke a dashboard session on another manager"
-        );
+/// Sends a request without a body to the other managers, on a best-effort basis.
+pub fn tell_other_managers<E: Endpoint + Clone>(dashboard: &Arc<Dashboard>, endpoint: &E) {
+    let (own, request) = (dashboard.cluster.info().node_id, endpoint.clone().into_request());
+    let nodes = dashboard.cluster.known_nodes().into_iter();
+    for node in nodes.filter(|node| node.manager_status.is_some() && node.id != own) {
+        let built = Request::builder().method(request.method).uri(request.target()).body(Body::empty());
+        let (Ok(request), dashboard) = (built, Arc::clone(dashboard)) else { return };
+        gantry_task::spawn(async move {
+            if let Err(error) = ask(&dashboard, node.id.as_str(), request).await {
+                tracing::debug!(node = %node.id, error = error.message, "{} failed", E::OPERATION.id);
+            }
+        });
     }
 }
 

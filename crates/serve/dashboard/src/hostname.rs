@@ -12,7 +12,6 @@ use gantry_http_server::{ApiError, Reply};
 use gantry_model::http_ingress::{ACME_LABEL, CERTIFICATE_LABEL};
 use gantry_model::proxy_protocol::{self, ParsedHeader};
 use gantry_model::secret::Secret;
-use gantry_planner::assignment::ingress_config;
 use gantry_registry::Tls;
 use gantry_router::connection_limit::ConnectionLimiter;
 use gantry_router::protocol::DASHBOARD_STREAM;
@@ -83,16 +82,15 @@ impl Server {
     async fn serve(&self, mut stream: UnixStream) -> io::Result<()> {
         let (header, client) =
             tokio::time::timeout(crate::HEADER_READ_TIMEOUT, read_header(&mut stream)).await??;
-        let limiter = if allows(&self.dashboard, Source::Address(client)) {
-            &self.limiter
-        } else {
-            &self.webhook_limiter
+        let state = self.dashboard.cluster.known_state();
+        let limiter = match &state {
+            Some(state) if allows(state, client) => &self.limiter,
+            Some(_) => &self.webhook_limiter,
+            // A worker does not know the allowed networks, and takes more than a manager would.
+            None => &self.relay_limiter,
         };
-        // A worker does not know the allowed networks, and takes more than a manager would.
-        let limiter =
-            if self.dashboard.cluster.known_state().is_some() { limiter } else { &self.relay_limiter };
         let _permit = limiter.try_acquire(Some(client_key(client))).ok_or(io::ErrorKind::QuotaExceeded)?;
-        let Some(state) = self.dashboard.cluster.known_state() else {
+        let Some(state) = state else {
             let opened = self.dashboard.cluster.open_stream_to_manager(DASHBOARD_STREAM).await;
             let mut manager = opened.map_err(io::Error::other)?;
             manager.write_all(&header).await?;
@@ -107,7 +105,7 @@ impl Server {
 
     /// Parses the certificates that may cover a hostname, if they have changed.
     fn load_certificates(&self, state: &gantry_planner::State) {
-        let config = ingress_config(state).unwrap_or_default();
+        let config = state.ingress_config().unwrap_or_default();
         let may_cover = |secret: &&Arc<Secret>| {
             let labels = &secret.spec.labels;
             labels.get(CERTIFICATE_LABEL).is_some_and(|host| {
@@ -137,9 +135,13 @@ async fn read_header(stream: &mut UnixStream) -> io::Result<(Vec<u8>, IpAddr)> {
 }
 
 /// Returns whether a client may open the dashboard at its hostnames.
-pub fn allows(dashboard: &Dashboard, source: Source) -> bool {
-    let config = dashboard.cluster.known_state().and_then(|state| ingress_config(&state));
-    matches!(source, Source::Address(client) if config.is_some_and(|it| it.dashboard.allows(client)))
+fn allows(state: &gantry_planner::State, client: IpAddr) -> bool {
+    state.ingress_config().is_some_and(|it| it.dashboard.allows(client))
+}
+
+/// Like [`allows`], with this node's state.
+pub fn is_allowed(dashboard: &Dashboard, source: Source) -> bool {
+    matches!(source, Source::Address(ip) if dashboard.cluster.known_state().is_some_and(|it| allows(&it, ip)))
 }
 
 /// Refuses requests to a hostname from outside the allowed networks. This checks each request, so that a
@@ -150,7 +152,7 @@ pub async fn restrict(
     request: Request,
     next: Next,
 ) -> Reply {
-    if site.way == AccessMode::Hostname && !allows(&site.dashboard, source) {
+    if site.way == AccessMode::Hostname && !is_allowed(&site.dashboard, source) {
         return Err(ApiError::forbidden(format!("the dashboard is not available from {source}")));
     }
     Ok(next.run(request).await)

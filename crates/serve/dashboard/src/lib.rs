@@ -52,7 +52,6 @@ use axum::routing::{any, delete, get, post};
 use axum::serve::Listener;
 use axum::{Extension, Router};
 use gantry_http_server::{ApiError, Reply};
-use gantry_rbac::{Kind, Operation, Verb};
 use gantry_registry::tls::TlsError;
 use gantry_registry::{Tls, Users};
 use gantry_router::client_key;
@@ -171,11 +170,7 @@ async fn guard(State(site): State<Site>, audit_event: AuditEvent, request: Reque
     let (mut head, body) = request.into_parts();
     match site.dashboard.access.allow(&site.dashboard, audit_event.clone(), site.way, &head).await {
         Ok(session) => {
-            let may_change_settings =
-                || session.principal.may(&Operation::on_all(Verb::Update, Kind::Setting));
-            if site.way == AccessMode::Hostname && may_change_settings() {
-                site.dashboard.setup.close().await;
-            }
+            setup::close_on_arrival(&site.dashboard, &session).await;
             head.extensions.insert(session);
             next.run(Request::from_parts(head, body)).await
         }

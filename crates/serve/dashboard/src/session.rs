@@ -6,6 +6,7 @@ use axum::Extension;
 use axum::extract::{Path, State};
 use gantry_auth::AuditEvent;
 use gantry_auth::providers::{self, LoginCallback};
+use gantry_endpoints::internal::EndDashboardSession;
 use gantry_http_server::body::SmallJson;
 use gantry_http_server::{Reply, stream};
 use gantry_rbac::Identity;
@@ -15,7 +16,6 @@ use gantry_rbac::record::{RecordType, Token};
 use http::StatusCode;
 use http::{HeaderMap, header};
 use serde::Deserialize;
-use std::sync::Arc;
 
 /// The path of the OIDC redirect URI.
 pub const CALLBACK: &str = "callback";
@@ -84,11 +84,10 @@ pub async fn leave(State(site): State<Site>, Extension(session): Extension<Sessi
         (Some(signed), _) => {
             dashboard.access.end(&signed.id, signed.until);
             // The token is also valid on the other managers.
-            let own = dashboard.cluster.info().node_id;
-            let nodes = dashboard.cluster.known_nodes().into_iter();
-            for node in nodes.filter(|node| node.manager_status.is_some() && node.id != own) {
-                gantry_task::spawn(api::end_at(Arc::clone(dashboard), node.id.to_string(), signed.clone()));
-            }
+            api::tell_other_managers(
+                dashboard,
+                &EndDashboardSession { id: signed.id, until: Some(signed.until) },
+            );
         }
         (None, Identity::Token(id)) => {
             dashboard.cluster.edit_rbac(vec![Step::Remove(Token::key(id))]).await?

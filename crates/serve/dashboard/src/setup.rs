@@ -1,16 +1,18 @@
 //! The temporary listener of `gantry setup`, through which a browser reaches a server that has no hostname.
 //!
-//! It exists only in memory. It closes after an hour, when an administrator arrives at this manager through
-//! one of the dashboard's hostnames, and when the daemon stops.
+//! It exists only in memory. It closes after an hour, when an administrator opens the dashboard at one of its
+//! hostnames, and when the daemon stops.
 
-use crate::{AccessMode, Dashboard};
+use crate::{AccessMode, Dashboard, Session, api};
 use gantry_auth::{AuditEvent, credentials, invitations};
-use gantry_endpoints::internal::SetupListener;
+use gantry_endpoints::internal::{CloseSetup, SetupListener};
 use gantry_http_server::ApiError;
 use gantry_rbac::api::{AcceptedInvitation, IssuedToken};
+use gantry_rbac::{Identity, Kind, Operation, Verb};
 use gantry_registry::Tls;
 use gantry_router::Certificates;
 use ring::digest::{SHA256, digest};
+use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -21,10 +23,15 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 const LIFETIME: Duration = Duration::from_hours(1);
+const MAX_ARRIVALS: usize = 100;
 
 /// The listener, while it is open.
 #[derive(Default)]
-pub struct Setup(Mutex<Option<Listener>>);
+pub struct Setup {
+    listener: Mutex<Option<Listener>>,
+    /// The administrators who have used a hostname. Only their first request closes the listeners.
+    arrivals: parking_lot::Mutex<VecDeque<Identity>>,
+}
 
 struct Listener {
     /// The digest of the token that creates the first administrator, until it is used.
@@ -43,11 +50,28 @@ impl Listener {
 impl Setup {
     /// Closes the listener and its connections, and voids its token.
     pub async fn close(&self) {
-        let listener = self.0.lock().await.take();
+        let listener = self.listener.lock().await.take();
         if let Some(listener) = listener {
             listener.close().await;
         }
     }
+}
+
+/// Closes the listeners of all managers if `session` proves that a hostname works for an administrator.
+pub(crate) async fn close_on_arrival(dashboard: &Arc<Dashboard>, Session { way, principal, .. }: &Session) {
+    if *way != AccessMode::Hostname || !principal.may(&Operation::on_all(Verb::Update, Kind::Setting)) {
+        return;
+    }
+    {
+        let mut arrivals = dashboard.setup.arrivals.lock();
+        if arrivals.contains(&principal.identity) {
+            return;
+        }
+        arrivals.truncate(MAX_ARRIVALS);
+        arrivals.push_front(principal.identity.clone());
+    }
+    dashboard.setup.close().await;
+    api::tell_other_managers(dashboard, &CloseSetup {});
 }
 
 /// Opens the listener in place of an earlier one. Without `ip`, it listens on all addresses.
@@ -66,7 +90,7 @@ pub async fn open(
             gantry_model::error::chain(error)
         ))
     };
-    let mut current = dashboard.setup.0.lock().await;
+    let mut current = dashboard.setup.listener.lock().await;
     if let Some(earlier) = current.take() {
         earlier.close().await;
     }
@@ -88,6 +112,7 @@ pub async fn open(
         (crate::router(Arc::clone(dashboard), AccessMode::Address), CancellationToken::new());
     let task = gantry_task::spawn(serve(socket, Some(tls), router, LIFETIME, stop.clone()));
     *current = Some(Listener { token: token.as_deref().map(credentials::digest), stop, task });
+    dashboard.setup.arrivals.lock().clear();
     tracing::info!(address = %bound, "opened the setup listener");
     let own = ip.filter(|ip| !ip.is_unspecified()).or_else(|| gantry_cluster::outgoing_address(None));
     let address = SocketAddr::new(own.unwrap_or(Ipv4Addr::LOCALHOST.into()), bound.port());
@@ -122,7 +147,8 @@ pub(crate) async fn accept_invitation(
     audit_event: &AuditEvent,
     accepted: AcceptedInvitation,
 ) -> Result<IssuedToken, ApiError> {
-    let (mut current, token) = (dashboard.setup.0.lock().await, Some(credentials::digest(&accepted.token)));
+    let (mut current, token) =
+        (dashboard.setup.listener.lock().await, Some(credentials::digest(&accepted.token)));
     let Some(listener) = current.as_mut().filter(|it| !it.stop.is_cancelled() && it.token == token) else {
         drop(current);
         return invitations::accept(&dashboard.authorizer, audit_event, accepted).await;

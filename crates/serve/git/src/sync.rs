@@ -279,8 +279,7 @@ impl Sync<'_> {
         // The proxy redirects to HTTPS once the hostname has a certificate.
         first.map(|route| format!("http://{route}")).or_else(|| {
             let node = state.node(&self.site.cluster().info().node_id)?;
-            let of_cluster =
-                gantry_planner::assignment::ingress_config(&state).and_then(|it| it.dashboard.url());
+            let of_cluster = state.ingress_config().and_then(|it| it.dashboard.url());
             let dashboard = of_cluster.or_else(|| node.addresses().find(|it| it.starts_with("https://")))?;
             Some(format!("{dashboard}/#/git/{}/{}", self.name, environment.history.last()?.number))
         })

@@ -20,7 +20,6 @@ use gantry_http_client::Config;
 use gantry_model::history::{Event, Severity};
 use gantry_model::id::{NodeId, ResourceId};
 use gantry_model::node::NodeRole;
-use gantry_planner::assignment::ingress_config;
 use gantry_planner::history::{AlertReport, Observation, Recorder};
 use gantry_planner::notification::{Message, Outcome, record_test};
 use gantry_planner::resource::Typed;
@@ -180,7 +179,7 @@ async fn deliver(monitor: &Monitor, message: &Message, secret: Result<String, De
     let settings = &monitor.settings;
     let config =
         Config { is_public_only: is_scoped(&message.metadata.labels), ..Config::clone(&settings.http) };
-    let of_cluster = monitor.cluster.known_state().and_then(|state| ingress_config(&state)?.dashboard.url());
+    let of_cluster = monitor.cluster.known_state().and_then(|state| state.ingress_config()?.dashboard.url());
     let dashboard_url = of_cluster.as_deref().or(settings.dashboard_url.as_deref());
     let sender = Sender { node: &monitor.name, dashboard_url };
     let error = match secret {

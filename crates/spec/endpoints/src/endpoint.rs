@@ -92,6 +92,14 @@ impl<B> Request<B> {
         let (path, query) = fill(operation, values);
         Self { method: operation.method, path, query, body }
     }
+
+    /// Returns the path with the percent-encoded query.
+    pub fn target(&self) -> String {
+        let pairs =
+            self.query.iter().map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, SEGMENT)));
+        let separator = if self.query.is_empty() { "" } else { "?" };
+        format!("{}{separator}{}", self.path, Vec::from_iter(pairs).join("&"))
+    }
 }
 
 /// Builds a request's path and query parameters from `values`. If the path has a placeholder for a parameter,

@@ -169,6 +169,8 @@ pub struct DashboardHost {
     pub webhooks_only: bool,
     /// When the certificate expires, in seconds since the Unix epoch. Unset if there is none.
     pub certificate_until: Option<i64>,
+    /// Whether the only problem is that the order has not finished yet.
+    pub is_pending: bool,
     /// Why there is no valid certificate, or why it is not renewed. Empty if all is well.
     pub problem: String,
 }

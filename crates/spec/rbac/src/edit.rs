@@ -35,6 +35,8 @@ pub enum Step {
     /// Asserts that the record with this key still has this version, without modifying the record. The whole
     /// edit fails on a mismatch.
     Rely(String, u64),
+    /// Asserts that there is no user yet.
+    NoUsers,
     /// Allows the edit to remove the last user. This disables access control, so every API client is then
     /// treated as root.
     Reopen,
@@ -213,6 +215,10 @@ fn take(entries: &mut Entries, step: &Step, now: Timestamp) -> Result<(), EditEr
     };
     let record = match step {
         Step::Reopen => return Ok(()),
+        Step::NoUsers => {
+            let user = entries.values().find(|entry| matches!(entry.record, Record::User(_)));
+            return user.map_or(Ok(()), |user| Err(EditError::Exists(user.key.clone())));
+        }
         Step::Rely(key, version) => return rely(key, *version),
         Step::Remove(key) => {
             return entries.remove(key).map(drop).ok_or_else(|| EditError::Missing(key.clone()));

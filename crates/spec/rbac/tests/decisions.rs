@@ -276,7 +276,9 @@ fn no_edit_leaves_the_cluster_without_an_administrator_of_its_own() {
     }
     store.edit([Step::Remove("provider/p".into())]).unwrap();
     assert!(store.refusal(Step::Remove("user/last".into())).contains("use --force"));
+    assert!(store.edit([Step::NoUsers]).is_err());
     store.edit([Step::Remove("user/last".into()), Step::Reopen]).unwrap();
+    store.edit([Step::NoUsers]).unwrap();
     assert!(!store.policy.has_users());
 }
 

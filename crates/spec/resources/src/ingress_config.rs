@@ -57,14 +57,9 @@ impl Resource for IngressConfig {
 
 /// Returns whether a client can send `name` as a TLS server name (RFC 6066, section 3).
 fn is_hostname(name: &str) -> bool {
-    let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && label.trim_matches('-') == label
-            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-    };
     let is_domain = |last: &str| !last.bytes().all(|byte| byte.is_ascii_digit());
-    name.len() <= 253
-        && name.split('.').all(is_label)
+    gantry_model::ingress_config::is_dns_name(name)
+        && !name.bytes().any(|byte| byte.is_ascii_uppercase())
         && name.rsplit_once('.').is_some_and(|it| is_domain(it.1))
 }
 

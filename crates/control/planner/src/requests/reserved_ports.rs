@@ -7,12 +7,10 @@ use crate::constraint::Constraints;
 use crate::error::ValidationError;
 use crate::state::State;
 use gantry_model::http_ingress::{application, uses_http_ingress};
-use gantry_model::ingress_config::{DEFAULT_NAME, IngressConfig};
 use gantry_model::node::Node;
 use gantry_model::overlay::Transport;
-use gantry_model::ports::{CLUSTER, FORMATION, PROBE, RELAY, VXLAN, WAKE, WIREGUARD};
+use gantry_model::ports::{CLUSTER, FORMATION, PROBE, RELAY, SETUP, VXLAN, WAKE, WIREGUARD};
 use gantry_model::service::{PortConfig, PublishMode, ServiceSpec};
-use gantry_resources::Resource;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -46,13 +44,18 @@ pub fn check(state: &State, spec: &ServiceSpec, port: &PortConfig) -> Result<(),
     if listening(|node| &node.description.engine.http_ingress_listeners).is_none() {
         return Ok(());
     }
-    if let Some(stored) = state.resources().of_kind(IngressConfig::KIND).get(DEFAULT_NAME)
-        && let Ok(config) = stored.typed::<IngressConfig>()
-        && let Some(host) = config.spec.dashboard.hostnames.first()
-    {
+    let config = state.ingress_config().unwrap_or_default();
+    if let Some(host) = config.dashboard.hostnames.first() {
         return refuse(format!(
             "HTTP ingress listens on it for the dashboard at {host}. Publish another port, or give the service \
              a hostname instead"
+        ));
+    }
+    // With the port, a service could get its own certificate, and read the sessions that browsers keep.
+    if let Some(host) = config.dashboard.reserved.first() {
+        return refuse(format!(
+            "HTTP ingress listens on it for {host}, a former hostname of the dashboard. Publish another port, or \
+             run `gantry ingress update --dashboard-release {host}`"
         ));
     }
     if others_have_routes(state, spec) {
@@ -85,6 +88,7 @@ fn cluster_purpose(state: &State, port: &PortConfig) -> Option<&'static str> {
     match (port.protocol, port.published_port) {
         (Transport::Tcp, CLUSTER | FORMATION) => Some("cluster management"),
         (Transport::Tcp, RELAY) => Some("HTTP requests between nodes"),
+        (Transport::Tcp, SETUP) => Some("`gantry setup`"),
         (Transport::Tcp, WAKE) => Some("services that are scaled to zero"),
         (Transport::Udp, PROBE) => Some("connectivity probes"),
         (Transport::Udp, WIREGUARD) => Some("WireGuard"),

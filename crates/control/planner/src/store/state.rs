@@ -17,11 +17,13 @@ use crate::settings::{NO_SETTINGS, ServiceSettings};
 use crate::subnet::AddressSet;
 use crate::table::{Handle, Table};
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
+use gantry_model::ingress_config::{self, EntryPointConfig, IngressConfig};
 use gantry_model::job::{JobRecord, Run, RunId};
 use gantry_model::network::Network;
 use gantry_model::node::{Node, NodeState};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service, Version};
+use gantry_model::shared::Shared;
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
 use gantry_rbac::record::Entry;
@@ -71,6 +73,22 @@ impl PartialEq for State {
 }
 
 impl State {
+    /// Returns the cluster's ingress configuration, or `None` if it has none.
+    ///
+    /// A stored configuration that does not parse may have restricted access. It is replaced by one with an
+    /// undefined default middleware, for which the reverse proxies disable all HTTP routes, and which only
+    /// managers get.
+    pub fn ingress_config(&self) -> Option<Shared<IngressConfig>> {
+        let stored = self.resources().of_kind(IngressConfig::KIND).get(ingress_config::DEFAULT_NAME)?;
+        let config = stored.typed::<IngressConfig>().map(|it| it.spec.clone()).unwrap_or_else(|_| {
+            let middlewares = vec!["invalid-ingress-config".to_owned()];
+            let http = EntryPointConfig { middlewares, ..EntryPointConfig::default() };
+            let constraints = vec!["node.role==manager".to_owned()];
+            IngressConfig { https: http.clone(), http, constraints, ..IngressConfig::default() }
+        });
+        Some(config.into())
+    }
+
     /// Returns the log index of the last applied batch.
     pub fn index(&self) -> u64 {
         self.index

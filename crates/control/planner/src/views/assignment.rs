@@ -14,7 +14,7 @@ mod traffic;
 mod volume_moves;
 
 pub use crate::status::serves;
-pub use http_ingress::{Unreachable, ingress_config, is_ingress_node, unreachable};
+pub use http_ingress::{Unreachable, is_ingress_node, unreachable};
 pub use mesh::MESH_VNI;
 pub use rbac::RbacRecords;
 pub use shared::{Audience, SharedState};

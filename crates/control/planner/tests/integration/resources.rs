@@ -48,7 +48,7 @@ fn an_unreadable_ingress_configuration_is_not_ignored() {
     let mut resource = RawResource::new("ingress-config", "default", &json!({"Unknown": 1}));
     resource.metadata.id = world.ids.resource();
     world.write(vec![Change::create(resource.into())]);
-    let config = gantry_planner::assignment::ingress_config(&world.state).unwrap();
+    let config = world.state.ingress_config().unwrap();
     for entry_point in [&config.http, &config.https] {
         assert!(!config.middlewares.contains_key(&entry_point.middlewares[0]));
     }

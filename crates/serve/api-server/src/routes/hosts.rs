@@ -10,8 +10,8 @@ use gantry_http_server::ApiError;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_planner::State;
 use gantry_planner::acme::{self, Problem};
+use gantry_planner::assignment::http_ingress_services;
 use gantry_planner::assignment::unreachable;
-use gantry_planner::assignment::{http_ingress_services, ingress_config};
 use gantry_router::labels::{self, EntryPoints, NamedMiddlewares, Route};
 use std::net::SocketAddr;
 
@@ -48,7 +48,7 @@ async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec
     let state = daemon.cluster.state().await?;
     let services = http_ingress_services(&state);
     let named = NamedMiddlewares::new(
-        &ingress_config(&state).unwrap_or_default(),
+        &state.ingress_config().unwrap_or_default(),
         services.iter().map(|service| &**service),
     );
     let certificates = certificates(&state);

@@ -11,7 +11,7 @@ use gantry_http_server::ApiError;
 use gantry_model::http_ingress::{HttpIngressService, uses_http_ingress};
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::service::ServiceSpec;
-use gantry_planner::assignment::{http_ingress_services, ingress_config, is_ingress_node};
+use gantry_planner::assignment::{http_ingress_services, is_ingress_node};
 use gantry_planner::{State, acme};
 use gantry_resources::{RawResource, Resource};
 use gantry_router::labels::{self, NamedMiddlewares};
@@ -22,7 +22,7 @@ pub(super) fn routes() -> Routes {
 
 async fn dashboard_hosts(daemon: Shared, _: ListDashboardHosts) -> Result<Vec<DashboardHost>, ApiError> {
     let state = state(&daemon).await?;
-    let dashboard = &ingress_config(&state).unwrap_or_default().dashboard;
+    let dashboard = &state.ingress_config().unwrap_or_default().dashboard;
     let stored = std::cell::LazyCell::new(|| certificates(&state));
     let host = |hostname: &String| {
         let problem = acme::problem(&state, &stored, hostname, daemon.cluster.now());
@@ -30,6 +30,7 @@ async fn dashboard_hosts(daemon: Shared, _: ListDashboardHosts) -> Result<Vec<Da
             hostname: hostname.clone(),
             webhooks_only: dashboard.allow.is_empty(),
             certificate_until: acme::served(&stored, hostname).map(|it| it.until),
+            is_pending: matches!(problem, Some(acme::Problem::Pending)),
             problem: problem.map(|it| it.to_string()).unwrap_or_default(),
         }
     };
@@ -64,9 +65,10 @@ async fn check(
 /// Reserves the hostnames that the dashboard gives up.
 pub(super) fn admit(state: &State, client: Source, resource: &mut RawResource) -> Result<(), ApiError> {
     let mut config = validate(state, client, resource)?;
-    let (old, new) = (&ingress_config(state).unwrap_or_default().dashboard, &mut config.dashboard);
+    let (old, new) = (&state.ingress_config().unwrap_or_default().dashboard, &mut config.dashboard);
     // Without a certificate, nobody has logged in there.
-    let was_served = |host: &str| acme::served(&certificates(state), host).is_some();
+    let stored = std::cell::LazyCell::new(|| certificates(state));
+    let was_served = |host: &str| acme::served(&stored, host).is_some();
     let removed = Vec::from_iter(old.hostnames.iter().filter(|it| !new.owns(it) && was_served(it)).cloned());
     new.reserved.extend(removed);
     new.reserved.retain(|host| !new.hostnames.contains(host));
@@ -76,7 +78,7 @@ pub(super) fn admit(state: &State, client: Source, resource: &mut RawResource) -
 
 /// Refuses to remove the configuration while it keeps a hostname from services.
 pub(super) fn admit_removal(state: &State) -> Result<(), ApiError> {
-    let dashboard = &ingress_config(state).unwrap_or_default().dashboard;
+    let dashboard = &state.ingress_config().unwrap_or_default().dashboard;
     match dashboard.hostnames.iter().chain(&dashboard.reserved).next() {
         Some(host) => Err(ApiError::conflict(format!(
             "cannot remove the ingress configuration, which reserves {host} for the dashboard. First run `gantry \
@@ -92,7 +94,7 @@ fn validate(state: &State, client: Source, resource: &RawResource) -> Result<Ing
     };
     let config = IngressConfig::parse(&resource.metadata, &resource.spec)
         .map_err(|error| invalid(error.to_string()))?;
-    let (old, new) = (&ingress_config(state).unwrap_or_default().dashboard, &config.dashboard);
+    let (old, new) = (&state.ingress_config().unwrap_or_default().dashboard, &config.dashboard);
     // Without any network, the intent is clear.
     if let Source::Address(client) = client
         && old.allows(client)
@@ -104,13 +106,16 @@ fn validate(state: &State, client: Source, resource: &RawResource) -> Result<Ing
              the change on a manager"
         )));
     }
-    for host in new.hostnames.iter().filter(|host| !old.has(host)) {
-        if let Some((service, port)) = gantry_planner::reserved_ports::ingress_port_in_use(state) {
-            return Err(invalid(format!(
-                "Dashboard.Hostnames: service {service} publishes port {port}, which the dashboard needs. Give \
-                 the service a hostname instead"
-            )));
-        }
+    let added = Vec::from_iter(new.hostnames.iter().filter(|host| !old.has(host)));
+    if !added.is_empty()
+        && let Some((service, port)) = gantry_planner::reserved_ports::ingress_port_in_use(state)
+    {
+        return Err(invalid(format!(
+            "Dashboard.Hostnames: service {service} publishes port {port}, which the dashboard needs. Give the \
+             service a hostname instead"
+        )));
+    }
+    for host in added {
         if let Some(service) = gantry_auth::admission::http_ingress::service_with_hostname(state, host) {
             return Err(invalid(format!("Dashboard.Hostnames: service {service} has the hostname {host}")));
         }
@@ -135,6 +140,6 @@ pub(super) fn label_warnings(state: &State, specs: &[&ServiceSpec]) -> Vec<Strin
     let stored = http_ingress_services(state);
     let others =
         stored.iter().map(|other| &**other).filter(|other| specs.iter().all(|spec| spec.name != other.name));
-    let named = NamedMiddlewares::new(&ingress_config(state).unwrap_or_default(), others.chain(&new));
+    let named = NamedMiddlewares::new(&state.ingress_config().unwrap_or_default(), others.chain(&new));
     new.iter().flat_map(|service| labels::read(service, &named).warnings).collect()
 }

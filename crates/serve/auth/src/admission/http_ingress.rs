@@ -8,7 +8,6 @@ use gantry_model::http_ingress::{HttpIngressService, all_labels};
 use gantry_model::ingress_config::DashboardConfig;
 use gantry_model::service::{Service, ServiceSpec, UpdateState};
 use gantry_model::team::team_of;
-use gantry_planner::assignment::ingress_config;
 use gantry_planner::{State, find};
 use gantry_rbac::{Kind, Operation, Verb};
 use gantry_router::labels::{self, Links, NamedMiddlewares, Route, ServiceRoutes};
@@ -73,7 +72,7 @@ fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
 /// Refuses the hostnames of the dashboard, for which no service gets requests.
 pub(super) fn check_not_dashboard(state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
     let has_names = |it: &DashboardConfig| !(it.hostnames.is_empty() && it.reserved.is_empty());
-    let Some(config) = ingress_config(state).filter(|it| has_names(&it.dashboard)) else { return Ok(()) };
+    let Some(config) = state.ingress_config().filter(|it| has_names(&it.dashboard)) else { return Ok(()) };
     match hosts_of(spec).iter().find(|host| config.dashboard.owns(host)) {
         Some(host) if config.dashboard.has(host) => {
             Err(ApiError::conflict(format!("the dashboard has the hostname {host}. Choose another one")))
@@ -164,7 +163,7 @@ fn admit_links(
         host.part(Kind::HostNetwork, "download")?;
     }
     if old.is_none()
-        && ingress_config(state).is_some_and(|config| Links::from_config(&config).asked.contains(&spec.name))
+        && state.ingress_config().is_some_and(|config| Links::from_config(&config).asked.contains(&spec.name))
     {
         host.principal.require(&Operation::on_all(Verb::Update, Kind::Setting)).map_err(|mut refusal| {
             refusal.message +=

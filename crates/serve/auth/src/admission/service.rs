@@ -40,16 +40,13 @@ pub async fn write(
     spec: &mut ServiceSpec,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
-    if own(principal, spec, old)? == Verb::Operate {
-        return Ok(());
-    }
-    if let Some(state) = authorizer.node.cluster.known_state() {
-        http_ingress::check_not_dashboard(&state, spec)?;
-    }
-    if principal.is_alone() {
-        return Ok(());
-    }
-    contents(authorizer, principal, &*authorizer.node.cluster.state().await?, spec, old)
+    let cluster = &authorizer.node.cluster;
+    // Without users, only the dashboard's hostnames are checked. That should not cost a round trip.
+    let state = match cluster.known_state().filter(|_| principal.is_alone()) {
+        Some(state) => state,
+        None => cluster.state().await?,
+    };
+    admit(authorizer, principal, &state, spec, old)
 }
 
 /// Like [`write()`], but checks against `state` instead of the current cluster state.

@@ -26,13 +26,15 @@ interface Form<Name extends string> extends Pick<Question, "title" | "text" | "v
   run: (values: Record<Name, string>, say: (words: string) => void) => unknown;
 }
 
-/** The start of the API's errors about a field: `invalid KIND NAME: FIELD: `. */
-const ABOUT_FIELD = /^invalid [^:]+: ([A-Z][\w.]*): /;
+/** Splits the API's errors about a field, `invalid KIND NAME: FIELD: REASON`. Other errors have no field. */
+export function fieldError(message: string): { key?: string; reason: string } {
+  const [, key, reason = message] = /^invalid [^:]+: ([A-Z][\w.]*): (.*)/s.exec(message) ?? [];
+  return { key, reason };
+}
 
 /** Returns the only field that an error is about. */
 function blame<Name extends string>(message: string, all: [Name, Field][], values: Record<Name, string>): Name | undefined {
-  const [start = "", key] = ABOUT_FIELD.exec(message) ?? [];
-  const reason = message.slice(start.length);
+  const { key, reason } = fieldError(message);
   const words = reason.split(/[\s"'`]+/).map((word) => word.replace(/[.,:;]$/, ""));
   const isQuoted = (name: Name) => lines(values[name]).some((line) => line.length > 1 && (words.includes(line) || reason.includes(`"${line}"`)));
   const shown = all.filter(([, field]) => !field.isHidden);
@@ -65,7 +67,7 @@ export function askForm<Name extends string>({ fields, command, run, ...rest }: 
         {options ? <select {...common}>{options.map((option) => <option key={option}>{option}</option>)}</select>
           : type === "lines" ? <textarea {...common} rows={Math.min(8, Math.max(2, values[name].split("\n").length))} spellcheck={false} />
           : <input {...common} {...inputType(type)} pattern={pattern} min={0} step="any" autocomplete={type === "password" ? "new-password" : "off"} spellcheck={false} />}
-        {isInvalid && <p id={`error-${name}`} class="error" role="alert">{error.replace(ABOUT_FIELD, "")}</p>}
+        {isInvalid && <p id={`error-${name}`} class="error" role="alert">{fieldError(error).reason}</p>}
         {hint && <small id={`hint-${name}`} class="quiet">{hint}</small>}
       </div>
     );

@@ -7,7 +7,7 @@ use gantry_model::id::ServiceId;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::shared::Shared;
 use gantry_planner::State;
-use gantry_planner::assignment::{Unreachable, ingress_config, unreachable};
+use gantry_planner::assignment::{Unreachable, unreachable};
 use gantry_planner::history::previews;
 use gantry_router::labels::{self, NamedMiddlewares};
 use jiff::Timestamp;
@@ -40,7 +40,7 @@ impl RouteRules {
                 id: it.id.clone(),
                 ..HttpIngressService::from_labels(&it.spec)
             }));
-        let config = ingress_config(state).unwrap_or_default();
+        let config = state.ingress_config().unwrap_or_default();
         if services != self.services || config != self.config {
             let named = NamedMiddlewares::new(&config, services.iter());
             (self.alerts, self.targets) = Default::default();

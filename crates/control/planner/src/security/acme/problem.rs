@@ -2,6 +2,7 @@
 
 use super::{StoredCertificate, served};
 use crate::state::State;
+use gantry_model::ingress_config::is_dns_name;
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
 use std::net::IpAddr;
@@ -74,17 +75,12 @@ pub(super) fn obstacle(host: &str, settings: &Certificate) -> Option<Problem> {
     let domain = host.strip_prefix("*.").unwrap_or(host);
     let is_in =
         |parent: &str| domain.strip_suffix(parent).is_some_and(|it| it.is_empty() || it.ends_with('.'));
-    let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && label.trim_matches('-') == label
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-    };
     let may_be_private_ca = !settings.server.is_empty() && !settings.server.contains(".letsencrypt.org/");
     Some(match () {
         () if host == "*" => Problem::Pattern,
         () if !host.contains('.') || host.parse::<IpAddr>().is_ok() || is_in("localhost") => Problem::Local,
         () if !may_be_private_ca && RESERVED_DOMAINS.iter().copied().any(is_in) => Problem::NotPublic,
-        () if host.len() > 253 || !domain.split('.').all(is_label) => Problem::InvalidName,
+        () if host.len() > 253 || !is_dns_name(domain) => Problem::InvalidName,
         () if settings.server.is_empty() => Problem::NotConfigured,
         () if domain != host && !settings.has_dns_provider => Problem::NoDnsProvider,
         () => return None,

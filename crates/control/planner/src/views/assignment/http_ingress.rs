@@ -10,39 +10,19 @@ use crate::state::State;
 use crate::status::{is_up_to_date, serves};
 use crate::subnet::address_of;
 use gantry_model::http_ingress::{self, Candidate, HttpIngressService, HttpIngressTask, task_port};
-use gantry_model::ingress_config::{DEFAULT_NAME, EntryPointConfig, IngressConfig};
+use gantry_model::ingress_config::IngressConfig;
 use gantry_model::job;
 use gantry_model::node::Node;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
-use gantry_resources::Resource;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a running task may take to open the port of a route, unless its health check allows more.
 const START_PERIOD: Duration = Duration::from_secs(30);
-
-/// Returns the cluster's ingress configuration, or `None` if it has none.
-///
-/// A stored configuration that does not parse may have restricted access. It is replaced by one with an
-/// undefined default middleware, for which the reverse proxies disable all HTTP routes, and which only
-/// managers get.
-pub fn ingress_config(state: &State) -> Option<Shared<IngressConfig>> {
-    let config =
-        match state.resources().of_kind(IngressConfig::KIND).get(DEFAULT_NAME)?.typed::<IngressConfig>() {
-            Ok(config) => config.spec.clone(),
-            Err(_) => {
-                let middlewares = vec!["invalid-ingress-config".to_owned()];
-                let http = EntryPointConfig { middlewares, ..EntryPointConfig::default() };
-                let constraints = vec!["node.role==manager".to_owned()];
-                IngressConfig { https: http.clone(), http, constraints, ..IngressConfig::default() }
-            }
-        };
-    Some(config.into())
-}
 
 /// Returns whether a node serves routes under this configuration.
 pub fn is_ingress_node(config: &IngressConfig, node: &Node) -> bool {

@@ -1,7 +1,7 @@
 //! The part of an assignment that does not depend on the node's tasks. The leader keeps and encodes it once.
 
 use super::diff::Diff;
-use super::http_ingress::{self, ingress_config};
+use super::http_ingress;
 use super::mesh::Mesh;
 use super::rbac::RbacRecords;
 use crate::constraint::Constraints;
@@ -94,8 +94,12 @@ impl SharedStates {
             ingress: Shared::default(),
             other: Shared::default(),
         };
+        let empty = State::default();
+        shared.follow_data(
+            &state.secrets().changes(empty.secrets()),
+            &state.configs().changes(empty.configs()),
+        );
         shared.configure(state);
-        shared.follow_data(&[], &state.configs().changes(State::default().configs()));
         shared.publish();
         shared
     }
@@ -121,9 +125,10 @@ impl SharedStates {
     }
 
     fn configure(&mut self, state: &State) {
-        self.ingress_config = ingress_config(state);
-        self.certificates = List::default();
-        self.follow_data(&state.secrets().changes(State::default().secrets()), &[]);
+        let old = std::mem::replace(&mut self.ingress_config, state.ingress_config());
+        if old.as_ref().map(|it| &it.dashboard) != self.ingress_config.as_ref().map(|it| &it.dashboard) {
+            self.follow_data(&state.secrets().changes(State::default().secrets()), &[]);
+        }
         let selecting = self.ingress_config.as_ref().filter(|it| !it.constraints.is_empty());
         self.selection = selecting.map(|config| Selection {
             constraints: Constraints::parse(&config.constraints).ok(),

@@ -74,8 +74,8 @@ async function readValues(template: string, name: string, signal: AbortSignal): 
 /** `failure` is the output of the last attempt, which may name this parameter. */
 export function Input({ parameter, given, failure = "", onChange }: { parameter: Parameter; given?: string; failure?: string; onChange: (value: string) => void }) {
   const { Name: name, Type: type, Description: description, Default: initial, Options: options } = parameter;
-  const help = description && <span class="quiet">{description}</span>;
-  if (type === "password") return <p>{name}: generated and stored as a secret. {help}</p>;
+  const title = description ? <>{description.replace(/\.$/, "")} <code class="quiet">{name}</code></> : name;
+  if (type === "password") return <p>{title}: generated and stored as a secret.</p>;
   const choices = type === "boolean" ? ["false", "true"] : options;
   const error = failure.split(`parameter ${name}: `)[1]?.split("\n")[0];
   const common = {
@@ -84,7 +84,7 @@ export function Input({ parameter, given, failure = "", onChange }: { parameter:
   };
   const limits = type === "port" ? { min: 1, max: 65535 } : type === "hostname" ? { placeholder: "app.example.org" } : {};
   return (
-    <label><span>{name} {help}</span>
+    <label><span>{title}</span>
       {type === "boolean" || type === "choice"
         ? <select {...common}>{[...((initial ?? "") === "" ? [""] : []), ...choices].map((one) => <option key={one}>{one}</option>)}</select>
         : <input {...common} {...inputType(type === "integer" || type === "port" ? "number" : "text")} {...limits} />}

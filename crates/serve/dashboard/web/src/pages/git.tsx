@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { act, get, read, type Json } from "../api";
 import { formatEnv, parseEnv } from "../env-file";
 import { ApplicationLink, Remove } from "../everywhere";
-import { base64, ensureCluster, items } from "../form";
+import { base64, ensureCluster, fieldError, items } from "../form";
 import { CommitState, short } from "../git-state";
 import { here } from "../live";
 import { RegistryMenu, useRegistries } from "../registry-secret";
@@ -168,8 +168,8 @@ const INPUTS: Record<string, string> = {
 
 /** Has the browser show an error at its input, until the next edit. */
 function markField(form: HTMLFormElement, error: string): void {
-  const [, field = "", reason = ""] = /: ([A-Z][\w.]+): (.*)/s.exec(error) ?? [];
-  const input = form.elements.namedItem(INPUTS[field] ?? "") as HTMLInputElement | null;
+  const { key = "", reason } = fieldError(error);
+  const input = form.elements.namedItem(INPUTS[key] ?? "") as HTMLInputElement | null;
   if (!input) return;
   input.closest("details")?.setAttribute("open", "");
   input.setCustomValidity(reason);
@@ -222,6 +222,8 @@ function Output({ repository, number }: { repository: string; number: number }) 
   const text: string = stored?.Spec.Text ?? "";
   const box = useRef<HTMLPreElement>(null);
   const isAtEnd = !box.current || box.current.scrollHeight - box.current.scrollTop - box.current.clientHeight < 30;
+  // A link to one deployment, as from a failure, leads to its output.
+  useEffect(() => void (route.value.at(-1) === String(number) && box.current?.scrollIntoView({ block: "center" })), [text === ""]);
   useEffect(() => void (isAtEnd && box.current?.scrollTo(0, box.current.scrollHeight)), [text]);
   return <pre ref={box} class="document" tabIndex={0}>{text}</pre>;
 }
@@ -235,9 +237,9 @@ export function Deployments({ stored, application }: { stored: Json; application
   const shown = all.find((one) => one.Number === Number(route.value[page.length])) ?? all.find((one) => one.Application === (application ?? name));
   return shown && (
     <>
-      <Card title={`Output of deployment ${shown.Number}, of ${shown.Application}`}><Output key={shown.Number} repository={name} number={shown.Number} /></Card>
+      <Card title={`Output of deployment ${shown.Number} from Git, of ${shown.Application}`}><Output key={shown.Number} repository={name} number={shown.Number} /></Card>
       <Card title="Deployments from Git">
-        <List label="deployments" none="" head={["Number", "Application", "Commit", "State", "Started"]}
+        <List label="deployments" none="" head={["Deployment", "Application", "Commit", "State", "Started"]}
           rows={all.map((one) => ({
             key: String(one.Number),
             cells: [<a href={to(...page, String(one.Number))}>{one.Number}</a>, !application && one.Application, short(one.Commit), state(one), ago(one.StartedAt)],

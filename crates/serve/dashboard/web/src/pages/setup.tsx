@@ -73,8 +73,7 @@ function Https() {
         ["Dashboard access", hosts?.length ? (accessOf(allow) === ACCESS.some ? allow.join(", ") : accessOf(allow)) : ""],
       ]} />}
       {hosts && <List label="hostnames" none="The dashboard and Git webhooks have no hostname." head={["Hostname", "State", "Certificate", "Actions"]}
-        rows={hosts.map(({ Hostname: name, Problem: problem, CertificateUntil: expiry, WebhooksOnly: isClosed }) => {
-          const isPending = problem === "the order is pending";
+        rows={hosts.map(({ Hostname: name, Problem: problem, CertificateUntil: expiry, WebhooksOnly: isClosed, IsPending: isPending }) => {
           return {
             key: name,
             cells: [name, <State state={isPending ? "pending" : problem ? "failed" : "ready"} />, problem || until(expiry ?? 0), <>
