@@ -29,6 +29,7 @@ pub mod span;
 
 use bytes::Bytes;
 use gantry_http_client::Config;
+use gantry_model::backoff::Backoff;
 use gantry_model::error::chain;
 use jiff::Timestamp;
 use message::{Log, Source};
@@ -208,15 +209,13 @@ async fn deliver(
     text: Bytes,
     stop: &CancellationToken,
 ) -> gantry_http_client::Result<()> {
-    let mut pause = Duration::from_millis(500);
-    let mut tries = 1;
+    let (backoff, mut tries) = (Backoff::from_millis(500, 8_000), 1);
     loop {
         match gantry_http_client::post_json(address, text.clone(), config).await {
             Ok(()) => return Ok(()),
             Err(error) if tries == MAX_ATTEMPTS || stop.is_cancelled() => return Err(error),
-            Err(_) => drop(stop.run_until_cancelled(tokio::time::sleep(pause)).await),
+            Err(_) => drop(stop.run_until_cancelled(tokio::time::sleep(backoff.delay(tries - 1))).await),
         }
         tries += 1;
-        pause *= 2;
     }
 }

@@ -7,6 +7,7 @@
 use crate::volume_moves::{BlockingStream, read_json, write_json};
 use gantry_cluster::executor::{MoveClient, NodeStream, TaskError};
 use gantry_engine::{StandbyTransfer, TransferError, Volumes};
+use gantry_model::backoff::Backoff;
 use gantry_model::error::chain;
 use gantry_model::id::NodeId;
 use gantry_model::volume_standby::{
@@ -201,7 +202,8 @@ impl Worker {
                 sleep_until(begun + interval).await;
             } else {
                 sleep(delay).await;
-                delay = (delay * 2).min(interval.clamp(RETRY_DELAY, MAX_RETRY_DELAY));
+                delay = Backoff { initial: RETRY_DELAY, max: interval.clamp(RETRY_DELAY, MAX_RETRY_DELAY) }
+                    .after(delay);
             }
         }
     }

@@ -3,27 +3,23 @@
 //! Each replica has one task, which wakes on a change or on a retry timer. An entry is removed once the
 //! replica acknowledges it. A push never waits for a replica.
 
-use std::collections::HashSet;
-use std::sync::Arc;
-use std::time::Duration;
-
-use gantry_images::client::Peer;
-use gantry_model::digest::Digest;
-use gantry_model::error::chain;
-
 use crate::Registry;
 use crate::manifest::{Selector, ServedManifest, references};
 use crate::outbox::{Change, ChangeKind, Outbox};
 use crate::problem::Problem;
 use crate::repository::Name;
+use gantry_images::client::Peer;
+use gantry_model::backoff::Backoff;
+use gantry_model::digest::Digest;
+use gantry_model::error::chain;
+use std::collections::HashSet;
+use std::sync::Arc;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// Delay before the first retry. Doubles with each failure.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-/// Maximum delay between retries. An idle sender also checks its outbox at this interval. The check is needed
-/// because storage listings can be eventually consistent, so an earlier listing may have missed a new entry.
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// The delay after a failure. Its maximum is also the interval of checks without a change, because storage
+/// listings can be eventually consistent, so an earlier listing may have missed a new entry.
+const BACKOFF: Backoff = Backoff::from_millis(250, 60_000);
 
 /// The replication task for one replica.
 #[derive(Debug)]
@@ -44,13 +40,13 @@ impl Sender {
                 Err(problem) => {
                     let waiting = self.blocking(Outbox::entries).await.map(|entries| entries.len()).ok();
                     tracing::warn!(%replica, waiting, reason = chain(&problem), "replication failed; changes remain queued");
-                    pause = Some(pause.map_or(INITIAL_BACKOFF, |last: Duration| (2 * last).min(MAX_BACKOFF)));
+                    pause = Some(BACKOFF.after(pause.unwrap_or_default()));
                     // Enforce a minimum delay so that frequent pushes do not hammer a failing replica.
-                    tokio::time::sleep(INITIAL_BACKOFF).await;
+                    tokio::time::sleep(BACKOFF.initial).await;
                 }
             }
             let _timed_out =
-                tokio::time::timeout(pause.unwrap_or(MAX_BACKOFF), self.outbox.wake.notified()).await;
+                tokio::time::timeout(pause.unwrap_or(BACKOFF.max), self.outbox.wake.notified()).await;
         }
     }
 

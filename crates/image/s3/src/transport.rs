@@ -1,30 +1,29 @@
 //! Signs and sends requests, retrying transient failures.
 
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-
+use crate::address::Address;
+use crate::error::{Cause, Error, Result};
+use crate::settings::{Credentials, Settings, SettingsError, variable};
+use crate::xml;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use gantry_http_client::{Body, Config, Endpoint, Error as HttpError, Proxies, Security, Timeouts, tls};
+use gantry_model::backoff::Backoff;
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Response, StatusCode};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use md5::{Digest as _, Md5};
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rusty_s3::Method;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
-
-use crate::address::Address;
-use crate::error::{Cause, Error, Result};
-use crate::settings::{Credentials, Settings, SettingsError, variable};
-use crate::xml;
 
 /// How long a signed request is valid. Equals the clock skew that S3 tolerates.
 pub const SIGNATURE_TTL: Duration = Duration::from_secs(15 * 60);
@@ -278,7 +277,7 @@ impl Attempts {
             return Err(Error { attempts: self.failed, ..error });
         }
         tracing::debug!(error = gantry_model::error::chain(&error), "retrying an S3 request");
-        let base = Duration::from_millis(50 << self.failed.min(7)).min(Duration::from_secs(5));
+        let base = Backoff::from_millis(50, 5_000).delay(self.failed);
         let jitter = getrandom::u32().unwrap_or_default() % 256;
         tokio::time::sleep(base + base * jitter / 512).await;
         Ok(())

@@ -3,16 +3,14 @@
 //! It handles authentication challenges, follows download redirects and retries transient failures with
 //! backoff. Credentials are sent only to the registry and its token server, never to another redirect target.
 
-use futures_util::future::BoxFuture;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
+use crate::oci::{DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, MAX_MANIFEST, OCI_INDEX, OCI_MANIFEST};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use gantry_http_client::{
     Config, Endpoint, Error as HttpError, MAX_REDIRECTS, Response as HttpResponse, Security, Transport,
     Upload, fetch_from, is_loopback, range_starts_at, resolve_url,
 };
+use gantry_model::backoff::Backoff;
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use gantry_model::url::without_secrets as shown;
@@ -23,8 +21,9 @@ use http::header::{
 use http::{Method, StatusCode, Uri};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
-
-use crate::oci::{DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, MAX_MANIFEST, OCI_INDEX, OCI_MANIFEST};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 mod auth;
 mod challenge;
@@ -648,7 +647,7 @@ pub(crate) async fn backoff(error: &ClientError, attempt: u32) {
     let mut byte = [0u8; 1];
     // Failure only disables jitter, which is harmless unless many clients retry at once.
     let _ = getrandom::fill(&mut byte);
-    let base = Duration::from_millis(100 << attempt.min(6)).min(Duration::from_secs(5));
+    let base = Backoff::from_millis(100, 5_000).delay(attempt);
     let wait = base.max(error.retry_after().unwrap_or_default());
     tokio::time::sleep(wait + base * u32::from(byte[0]) / 512).await;
 }

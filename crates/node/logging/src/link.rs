@@ -4,6 +4,7 @@ mod udp;
 
 use crate::line::Batch;
 use gantry_http_client::tls::{Trust, TrustError};
+use gantry_model::backoff::Backoff;
 use rustix::io::Errno;
 use std::fmt;
 use std::io;
@@ -258,7 +259,7 @@ impl Stream {
             if !is_closed || gantry_linux::socket::unread_by_peer(self.0.socket())? > 0 {
                 watched?;
             }
-            pause = (pause * 2).min(Duration::from_millis(200));
+            pause = Backoff::from_millis(1, 200).after(pause);
         }
         // The send buffer also empties if the receiver closes without reading, so check for errors.
         rustix::net::sockopt::socket_error(self.0.socket())?.map_err(io::Error::from)

@@ -25,6 +25,7 @@ use crate::rule::MatchInput;
 use crate::table::{RouteEntry, Table, WeightedService};
 use crate::worker::Worker;
 use bytes::Bytes;
+use gantry_model::backoff::Backoff;
 use gantry_model::id::TaskId;
 use gantry_model::ingress_config::HttpsRedirect;
 use http::header::{
@@ -49,7 +50,7 @@ use std::time::{Duration, Instant};
 const TASK_WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Initial and maximum backoff when no task accepts a connection. Both are short, because a new process
 /// usually starts listening quickly.
-const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+const BACKOFF: Backoff = Backoff::from_millis(5, 100);
 /// Maximum number of retries when a connection closes before the request is sent.
 const MAX_UNSENT_RETRIES: u32 = 8;
 /// Path prefix for ACME HTTP-01 challenges (RFC 8555, section 8.3).
@@ -339,7 +340,7 @@ impl ProxyRequest {
         let is_upgrade = request.headers().contains_key(UPGRADE);
         let needs = Requirements { host, tls: &share.target.tls, is_upgrade, may_repeat };
         let mut tried: Vec<TaskId> = Vec::new();
-        let mut pause = BACKOFF_RANGE.0;
+        let mut pause = BACKOFF.initial;
         let (mut later, mut port, mut was_repeated, mut unsent) = (None, None, false, 0);
         // Count the request as waiting until a task accepts it, so that the service is not scaled to zero.
         let mut waiting = None;
@@ -356,7 +357,7 @@ impl ProxyRequest {
                         return Err(Failure::NoTask(port));
                     }
                     Box::pin(tokio::time::sleep(pause)).await;
-                    pause = (pause * 2).min(BACKOFF_RANGE.1);
+                    pause = BACKOFF.after(pause);
                     later = self.present(service);
                     continue;
                 }

@@ -6,6 +6,7 @@
 use crate::backend::{InFlightGuard, Service, Target, WaitingGuard};
 use crate::dial::{self, BUFFER_SIZE};
 use crate::worker::Worker;
+use gantry_model::backoff::Backoff;
 use gantry_model::proxy_protocol;
 use rustix::net::sockopt;
 use std::io;
@@ -18,7 +19,7 @@ use tokio::net::TcpStream;
 /// Default time that a connection waits for a task to accept it.
 const TASK_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Initial and maximum backoff between rounds of connection attempts.
-const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+const BACKOFF: Backoff = Backoff::from_millis(5, 250);
 
 /// Relays a connection to one of the service's tasks. If no task is listening yet, waits for a task to accept
 /// the connection.
@@ -39,7 +40,7 @@ async fn connect(
     target: &Target,
 ) -> io::Result<(TcpStream, InFlightGuard)> {
     let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
-    let (begun, mut pause) = (Instant::now(), BACKOFF_RANGE.0);
+    let (begun, mut pause) = (Instant::now(), BACKOFF.initial);
     // Count the connection as waiting until a task accepts it, so that the service is not scaled to zero.
     let _waiting = WaitingGuard::new(&service.counts);
     let (mut service, mut tried) = (Arc::clone(service), Vec::new());
@@ -52,7 +53,7 @@ async fn connect(
             if !tried.is_empty() {
                 tried.clear();
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(BACKOFF_RANGE.1);
+                pause = BACKOFF.after(pause);
             }
             service = worker.wait(&service, left).await.ok_or_else(refused)?;
             continue;

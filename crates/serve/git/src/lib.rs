@@ -23,6 +23,7 @@ pub use webhook::receive as receive_webhook;
 
 use gantry_cluster::Result;
 use gantry_cluster::controller::{Controller, Step, Tasks, Term, Watched};
+use gantry_model::backoff::Backoff;
 use gantry_model::id::ResourceId;
 use gantry_planner::resource::Typed;
 use gantry_planner::{Change, State};
@@ -41,9 +42,8 @@ use tokio::sync::Semaphore;
 
 /// Keeps a removed repository until its previews are removed.
 const FINALIZER: &str = "previews";
-/// The delay before a failed check is repeated. It doubles with each failure, up to [`MAX_RETRY_INTERVAL`].
-const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_mins(15);
+/// The delay before a failed check is repeated.
+const BACKOFF: Backoff = Backoff::from_millis(30_000, 15 * 60_000);
 /// The number of commits that the leader builds at the same time.
 const MAX_BUILDS: usize = 4;
 
@@ -87,8 +87,8 @@ impl Check {
     fn next(&self, repository: Typed<'_, GitRepository>) -> Option<Timestamp> {
         let spec = repository.spec;
         let poll = (spec.poll_seconds > 0).then(|| Duration::from_secs(spec.poll_seconds.into()));
-        let backoff = RETRY_INTERVAL.saturating_mul(2_u32.saturating_pow(self.failures));
-        let retry = (self.outcome == Outcome::Failed).then_some(backoff.min(MAX_RETRY_INTERVAL));
+
+        let retry = (self.outcome == Outcome::Failed).then_some(BACKOFF.delay(self.failures));
         let delayed = poll.into_iter().chain(retry).filter_map(|it| self.started_at.checked_add(it).ok());
         let previews = environments::previews(&self.name, repository.status);
         // An earlier expiry has been tried, and is left to the retry.

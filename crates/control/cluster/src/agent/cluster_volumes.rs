@@ -7,6 +7,7 @@ use super::Agent;
 use super::volumes::{in_time, payload};
 use crate::error::{Error, Result};
 use crate::proto::dispatcher_client::DispatcherClient;
+use gantry_model::backoff::Backoff;
 use gantry_model::cluster_volume::{CsiAction, CsiArguments, CsiOperation, CsiOutcome};
 use gantry_model::task::Task;
 use gantry_planner::cluster_volume::NotPermitted;
@@ -18,8 +19,7 @@ use tokio::sync::watch;
 
 /// How often to ask the leader again while an operation must wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The delay after a failure doubles from the first of these to the second.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 60_000);
 /// A call that takes longer is reported as a problem, although it may still succeed.
 const OVERDUE_AFTER: Duration = Duration::from_secs(10);
 /// After this many failed mounts the task is rejected, so that its replacement can try another node.
@@ -71,10 +71,10 @@ impl ClusterVolumes {
     }
 
     async fn work(self, mut queue: watch::Receiver<Vec<CsiOperation>>) {
-        let mut backoff = BACKOFF.0;
+        let mut backoff = BACKOFF.initial;
         loop {
             let operations = queue.borrow_and_update().clone();
-            let mut delay = BACKOFF.0;
+            let mut delay = BACKOFF.initial;
             for operation in &operations {
                 if let Err(Setback::Failed(error)) = self.attempt(operation, |_| {}).await {
                     tracing::warn!(
@@ -87,9 +87,9 @@ impl ClusterVolumes {
                 }
             }
             match tokio::time::timeout(delay, queue.changed()).await {
-                Ok(Ok(())) => backoff = BACKOFF.0,
+                Ok(Ok(())) => backoff = BACKOFF.initial,
                 Ok(Err(_)) => return,
-                Err(_) => backoff = (delay * 2).min(BACKOFF.1),
+                Err(_) => backoff = BACKOFF.after(delay),
             }
         }
     }
@@ -132,7 +132,7 @@ impl ClusterVolumes {
                                 "cannot mount cluster volume {name}: {error}"
                             )));
                         }
-                        tokio::time::sleep(BACKOFF.0 * failures).await;
+                        tokio::time::sleep(BACKOFF.initial * failures).await;
                     }
                 }
             }

@@ -12,6 +12,7 @@ use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{HeartbeatRequest, SessionMessage, SessionRequest, StatusRequest};
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::status::error_of;
+use gantry_model::backoff::Backoff;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeRole;
 use gantry_model::task::TaskState;
@@ -23,7 +24,7 @@ use tonic::transport::Channel;
 
 /// Minimum and maximum reconnect backoff. The values are low because a node must catch up within two seconds
 /// after a network partition heals.
-const RECONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
+const BACKOFF: Backoff = Backoff::from_millis(100, 500);
 /// How often the agent checks which other nodes are unresponsive. If the set of unresponsive nodes has
 /// changed, the agent sends a heartbeat immediately.
 const SILENT_NODES_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -37,7 +38,7 @@ const DISCONNECTED_WARNING_DELAY: Duration = Duration::from_secs(5);
 /// Keeps a session open until the agent stops.
 pub async fn run(agent: Agent) {
     let stop = agent.shared.stop.clone();
-    let mut pause = RECONNECT_BACKOFF.0;
+    let mut pause = BACKOFF.initial;
     let mut last = Instant::now();
     let mut complained = false;
     loop {
@@ -70,11 +71,7 @@ pub async fn run(agent: Agent) {
                 *link = ConnectionState::Down(reason);
             }
         });
-        pause = if begun.elapsed() > RECONNECT_BACKOFF.1 {
-            RECONNECT_BACKOFF.0
-        } else {
-            (pause * 2).min(RECONNECT_BACKOFF.1)
-        };
+        pause = if begun.elapsed() > BACKOFF.max { BACKOFF.initial } else { BACKOFF.after(pause) };
         tokio::select! {
             () = tokio::time::sleep(jittered(pause)) => {}
             () = stop.cancelled() => return,

@@ -6,6 +6,7 @@
 use crate::controller::{Controller, Step, Tasks, Term, Watched};
 use crate::error::Result;
 use crate::manager::writes;
+use gantry_model::backoff::Backoff;
 use gantry_model::id::ServiceId;
 use gantry_model::job::{Run, RunId};
 use gantry_planner::{Change, Object, State};
@@ -18,8 +19,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for one webhook request.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay after the first failed delivery. It doubles with each retry.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 3_600_000);
 /// Time limit for delivering a notification, measured from the end of the job run. After that, the
 /// notification is dropped.
 const MAX_MESSAGE_AGE: Duration = Duration::from_secs(600);
@@ -52,7 +52,7 @@ impl Controller for JobWebhooks {
             self.0.spawn(run.job_id.clone(), async move {
                 notify(&term, &run).await;
                 while mark_notified(&term, &run.id).await.is_err() {
-                    tokio::time::sleep(INITIAL_BACKOFF).await;
+                    tokio::time::sleep(BACKOFF.initial).await;
                 }
             });
         }
@@ -83,7 +83,7 @@ async fn notify(term: &Term, run: &Run) {
     if !is_fresh() && term.since.elapsed() > MAX_MESSAGE_AGE {
         return tracing::warn!(job = run.job, run = run.number, "dropping an expired webhook notification");
     }
-    let mut pause = INITIAL_BACKOFF;
+    let mut pause = BACKOFF.initial;
     while let Some(address) = address().filter(|address| !address.is_empty()) {
         let told =
             tokio::time::timeout(SEND_TIMEOUT, term.manager.executor.send_webhook(&address, message.clone()));
@@ -101,7 +101,7 @@ async fn notify(term: &Term, run: &Run) {
             );
         }
         tokio::time::sleep(pause).await;
-        pause *= 2;
+        pause = BACKOFF.after(pause);
     }
 }
 

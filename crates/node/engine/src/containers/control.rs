@@ -17,6 +17,7 @@ use crate::run::Run;
 use crate::signal;
 use crate::spec::limits;
 use crate::view::ContainerView;
+use gantry_model::backoff::Backoff;
 use gantry_model::container::{ContainerStatus, RestartPolicy, StopTimeout, check_name};
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -192,7 +193,7 @@ impl Containers {
                 let mut pause = Duration::from_millis(1);
                 while gantry_linux::process::loses_signal(run.pid, signal) {
                     tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(Duration::from_millis(20));
+                    pause = Backoff::from_millis(1, 20).after(pause);
                 }
             };
             tokio::select! {

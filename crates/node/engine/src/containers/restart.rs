@@ -1,11 +1,11 @@
 //! Restart policies and backoff.
 
 use crate::error::{Result, parameter};
+use gantry_model::backoff::Backoff;
 use gantry_model::container::RestartPolicy;
 use std::time::Duration;
 
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::from_millis(100, 60_000);
 /// Minimum run time after which the backoff resets.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
@@ -30,8 +30,8 @@ pub(crate) fn decide(policy: RestartPolicy, ended: RunOutcome) -> Option<Duratio
         return None;
     }
     let pause = match ended.last_pause {
-        Some(last) if ended.ran < BACKOFF_RESET_AFTER => (last * 2).min(MAX_BACKOFF),
-        _ => INITIAL_BACKOFF,
+        Some(last) if ended.ran < BACKOFF_RESET_AFTER => BACKOFF.after(last),
+        _ => BACKOFF.initial,
     };
     Some(pause)
 }
@@ -82,7 +82,7 @@ mod tests {
         assert_eq!(pauses[..4], [100, 200, 400, 800]);
         assert_eq!(pauses[11], 60_000);
         let good = RunOutcome { last_pause: last, ran: Duration::from_secs(11), ..SHORT };
-        assert_eq!(decide(RestartPolicy::Always, good), Some(INITIAL_BACKOFF));
+        assert_eq!(decide(RestartPolicy::Always, good), Some(BACKOFF.initial));
     }
 
     #[test]

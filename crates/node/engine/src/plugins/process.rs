@@ -10,6 +10,7 @@ use crate::error::{Error, Result, io};
 use crate::events::Event;
 use crate::run::{self, LaunchedRun};
 use crate::{devices, monitor, signal};
+use gantry_model::backoff::Backoff;
 use gantry_plugin::Plugin;
 use gantry_runtime::monitor::{Failure, LogConfig, MonitorConfig, MonitorKind, Report};
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
@@ -21,9 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Time allowed for a plugin to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum restart delay. The backoff resets once a plugin has run for this long.
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// The delay before a restart. It resets once a plugin has run for the longest delay.
+const BACKOFF: Backoff = Backoff::from_millis(100, 10_000);
 /// Number of log lines included in startup errors.
 const LOG_TAIL_LINES: usize = 5;
 
@@ -96,12 +96,12 @@ async fn supervise(
             let code = status.map_or(137, |status| status.exit_code).to_string();
             tracing::warn!(plugin = name, code, log = %dir.log().display(), "plugin exited; restarting");
             context.publish(Event::local("plugin", "die", name).with("name", name).with("exitCode", code));
-            pause = if began.elapsed() > MAX_BACKOFF { Duration::ZERO } else { pause };
+            pause = if began.elapsed() > BACKOFF.max { Duration::ZERO } else { pause };
         }
         if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
             break;
         }
-        pause = (pause * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF);
+        pause = BACKOFF.after(pause);
         let failed = |error: &Error| {
             tracing::error!(plugin = name, error = error.full_message(), "failed to start plugin")
         };

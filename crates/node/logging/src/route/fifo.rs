@@ -6,6 +6,7 @@
 use crate::error::{Error, Result};
 use crate::line::{Batch, unique_id};
 use gantry_linux::root::{Links, Owner, Root};
+use gantry_model::backoff::Backoff;
 use gantry_plugin::{EmptyResponse, HostPath, Kind, Plugin, Plugins};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, OFlags};
@@ -130,7 +131,7 @@ impl Fifo {
                 ));
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(200));
+            pause = Backoff::from_millis(1, 200).after(pause);
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Restart policy evaluation: whether and when a terminated task is replaced.
 
 use super::slot::Slot;
+use gantry_model::backoff::Backoff;
 use gantry_model::service::{Lifecycle, RestartCondition, Service, TaskRestartPolicy};
 use gantry_model::task::{Task, TaskState};
 use std::sync::Arc;
@@ -9,9 +10,8 @@ use std::time::Duration;
 /// Cap on the restart policy's maximum attempts, since each attempt is a record in the store.
 const MAX_ATTEMPTS: u64 = 1000;
 
-/// Initial crash loop backoff. All three backoff constants match Docker's container restart behavior.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// The crash loop backoff. It and its reset match Docker's container restart behavior.
+const BACKOFF: Backoff = Backoff::from_millis(100, 60_000);
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// The restart decision for a slot whose current task has terminated.
@@ -56,7 +56,7 @@ fn backoff(service: &Service, ended: &Task) -> Duration {
     let waited = ended.start_after.zip(ended.created_at);
     let waited = waited
         .and_then(|(start, created)| start.timestamp().duration_since(created.timestamp()).try_into().ok());
-    Duration::saturating_mul(waited.unwrap_or_default(), 2).clamp(MIN_BACKOFF, MAX_BACKOFF)
+    BACKOFF.after(waited.unwrap_or_default())
 }
 
 /// Returns the restart count for the next task of a slot.

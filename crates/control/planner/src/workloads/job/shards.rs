@@ -9,6 +9,7 @@ use crate::index::{is_placed, wanted};
 use crate::object::ObjectRef;
 use crate::state::State;
 use crate::status::serves;
+use gantry_model::backoff::Backoff;
 use gantry_model::duration;
 use gantry_model::id::NodeId;
 use gantry_model::job::{Attempt, AttemptState, JobSpec, ResidentCall, Run, RunState, Shard, WorkItem};
@@ -330,7 +331,10 @@ fn pause(spec: &JobSpec, shard: &Shard) -> Option<Duration> {
     if shard.attempts.last().is_none_or(is_excused) {
         return Some(Duration::ZERO);
     }
-    Some(spec.backoff.saturating_mul(1 << (failed - 1).min(31)).min(MAX_BACKOFF.max(spec.backoff)))
+    Some(
+        Backoff { initial: spec.backoff, max: MAX_BACKOFF.max(spec.backoff) }
+            .delay(u32::try_from(failed - 1).unwrap_or(u32::MAX)),
+    )
 }
 
 /// Returns the failure reason of a finished run, or `None` if all shards succeeded.
