@@ -19,6 +19,7 @@ mod rules;
 mod string_errors;
 mod test;
 mod tools;
+mod untyped_json;
 mod vm;
 
 use std::collections::BTreeMap;

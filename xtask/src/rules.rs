@@ -386,6 +386,7 @@ pub fn check_all() -> Outcome {
     crate::docs::check(&mut broken)?;
     crate::cycles::check(&sources, &mut broken);
     crate::string_errors::check(&sources, &mut broken);
+    crate::untyped_json::check(&sources, &mut broken);
     if broken.is_empty() {
         eprintln!("check: all checks passed");
         return Ok(());

@@ -83,7 +83,7 @@ fn paths(route: &str, [task, exec]: &[String; 2]) -> Vec<String> {
     });
     let path = Vec::from_iter(parts).join("/");
     let actions: &[&str] =
-        if route.ends_with("{*rest}") { &["", "/json", "/history", "/get", "/tag", "/push"] } else { &[""] };
+        if route.ends_with("{*name}") { &["", "/json", "/history", "/get", "/tag", "/push"] } else { &[""] };
     actions.iter().map(|action| format!("{path}{action}")).collect()
 }
 

@@ -299,6 +299,11 @@ pub struct TaskSpec {
 }
 
 impl TaskSpec {
+    /// Returns the container's image, or an empty string if the task has no container.
+    pub fn image(&self) -> &str {
+        self.container_spec.as_ref().map_or("", |container| &container.image)
+    }
+
     /// Overwrites this template's derived fields with the values in `stored`. Derived fields, such as `class`
     /// and `owner`, are computed by managers from labels. Any values that a client sent for these fields are
     /// discarded.

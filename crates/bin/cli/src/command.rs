@@ -64,8 +64,8 @@ pub enum Command {
     /// Create and run a new container from an image
     #[command(override_usage = "gantry run [OPTIONS] IMAGE [COMMAND] [ARG...]")]
     Run(container::run::Arguments),
-    /// Execute a command in a running container
-    Exec(container::exec::Arguments),
+    #[command(flatten)]
+    ContainerShortcut(container::Shortcut),
     /// List containers
     Ps(container::ps::Arguments),
     /// Build an image from a Dockerfile
@@ -238,63 +238,27 @@ pub enum Command {
     /// Manage cluster configs
     #[command(subcommand)]
     Config(cluster_data::Config),
-    /// Attach local standard input, output, and error streams to a running container
-    Attach(container::attach::Arguments),
-    /// Create a new image from a container's changes
-    Commit(container::commit::Arguments),
-    /// Copy files and directories between a container and the local filesystem
-    Cp(container::cp::Arguments),
     /// Create a new container
     #[command(override_usage = "gantry create [OPTIONS] IMAGE [COMMAND] [ARG...]")]
     Create(container::create::Arguments),
-    /// Inspect changes to files or directories on a container's filesystem
-    Diff(container::diff::Arguments),
     /// Get real time events from the server
     Events(system::events::Arguments),
-    /// Export a container's filesystem as a tar archive
-    Export(container::export::Arguments),
     /// Show the history of an image
     History(image::history::Arguments),
     /// Import the contents from a tarball to create a filesystem image
     Import(image::import::Arguments),
     /// Return low-level information on Gantry objects
     Inspect(inspect::Arguments),
-    /// Kill one or more running containers
-    Kill(container::kill::Arguments),
     /// Load an image from a tar archive or STDIN
     Load(image::load::Arguments),
-    /// Fetch the logs of a container
-    Logs(container::logs::Arguments),
-    /// Pause all processes within one or more containers
-    Pause(container::pause::Arguments),
-    /// List port mappings or a specific mapping for the container
-    Port(container::port::Arguments),
-    /// Rename a container
-    Rename(container::rename::Arguments),
-    /// Restart one or more containers
-    Restart(container::stop::Arguments),
     /// Remove one or more containers
     Rm(container::rm::Arguments),
     /// Remove one or more images
     Rmi(image::rm::Arguments),
     /// Save one or more images to a tar archive (streamed to STDOUT by default)
     Save(image::save::Arguments),
-    /// Start one or more stopped containers
-    Start(container::start::Arguments),
-    /// Display a live stream of container(s) resource usage statistics
-    Stats(container::stats::Arguments),
-    /// Stop one or more running containers
-    Stop(container::stop::Arguments),
     /// Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE
     Tag(image::tag::Arguments),
-    /// Display the running processes of a container
-    Top(container::top::Arguments),
-    /// Unpause all processes within one or more containers
-    Unpause(container::pause::Arguments),
-    /// Update configuration of one or more containers
-    Update(container::update::Arguments),
-    /// Block until one or more containers stop, then print their exit codes
-    Wait(container::wait::Arguments),
     /// Generate a shell completion script
     Completion(completion::Arguments),
     /// Write the man pages to a directory
@@ -307,7 +271,7 @@ impl Command {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             Command::Run(arguments) => container::run::run(arguments, context).await,
-            Command::Exec(arguments) => container::exec::run(arguments, context).await,
+            Command::ContainerShortcut(command) => command.run(context).await,
             Command::Ps(arguments) => container::ps::run(arguments, context).await,
             Command::Build(arguments) => build::run(*arguments, context).await,
             Command::Up(arguments) => arguments.run(context).await,
@@ -382,34 +346,16 @@ impl Command {
             Command::Service(command) => command.run(context).await,
             Command::Secret(command) => command.run(context).await,
             Command::Config(command) => command.run(context).await,
-            Command::Attach(arguments) => container::attach::run(arguments, context).await,
-            Command::Commit(arguments) => container::commit::run(arguments, context).await,
-            Command::Cp(arguments) => container::cp::run(arguments, context).await,
             Command::Create(arguments) => container::create::run(arguments, context).await,
-            Command::Diff(arguments) => container::diff::run(arguments, context).await,
             Command::Events(arguments) => system::events::run(arguments, context).await,
-            Command::Export(arguments) => container::export::run(arguments, context).await,
             Command::History(arguments) => image::history::run(arguments, context).await,
             Command::Import(arguments) => image::import::run(arguments, context).await,
             Command::Inspect(arguments) => inspect::run(arguments, context).await,
-            Command::Kill(arguments) => container::kill::run(arguments, context).await,
             Command::Load(arguments) => image::load::run(arguments, context).await,
-            Command::Logs(arguments) => container::logs::run(arguments, context).await,
-            Command::Pause(arguments) => container::pause::run("/pause", arguments, context).await,
-            Command::Port(arguments) => container::port::run(arguments, context).await,
-            Command::Rename(arguments) => container::rename::run(arguments, context).await,
-            Command::Restart(arguments) => container::stop::run("/restart", arguments, context).await,
             Command::Rm(arguments) => container::rm::run(arguments, context).await,
             Command::Rmi(arguments) => image::rm::run(arguments, context).await,
             Command::Save(arguments) => image::save::run(arguments, context).await,
-            Command::Start(arguments) => container::start::run(arguments, context).await,
-            Command::Stats(arguments) => container::stats::run(arguments, context).await,
-            Command::Stop(arguments) => container::stop::run("/stop", arguments, context).await,
             Command::Tag(arguments) => image::tag::run(arguments, context).await,
-            Command::Top(arguments) => container::top::run(arguments, context).await,
-            Command::Unpause(arguments) => container::pause::run("/unpause", arguments, context).await,
-            Command::Update(arguments) => container::update::run(arguments, context).await,
-            Command::Wait(arguments) => container::wait::run(arguments, context).await,
         }
     }
 }

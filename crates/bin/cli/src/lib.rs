@@ -43,7 +43,7 @@ mod unpack;
 
 pub use gantry_model::template;
 
-use gantry_client::{auth, client, context, error, host, json, name, pipe, units};
+use gantry_client::{auth, client, context, error, host, name, pipe, units};
 use std::ffi::OsString;
 use std::process::ExitCode;
 

@@ -3,7 +3,6 @@
 
 use crate::auth::ConfigFile;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -51,6 +50,10 @@ pub fn exec_docker_cli(word: &str, args: &[OsString], address: Option<String>) -
 #[derive(Debug)]
 pub struct Plugin(PathBuf);
 
+fn text<'a>(metadata: &'a Value, key: &str) -> &'a str {
+    metadata[key].as_str().unwrap_or_default()
+}
+
 /// Finds the plugin that provides the command `name`.
 pub fn find(config_dir: &Path, name: &str) -> Option<Plugin> {
     candidates(config_dir).remove(name)
@@ -60,7 +63,7 @@ pub fn find(config_dir: &Path, name: &str) -> Option<Plugin> {
 /// the plugin is installed.
 pub fn all(config_dir: &Path) -> Vec<Value> {
     let mut plugins = installed(config_dir);
-    if !plugins.iter().any(|plugin| plugin.text("Name") == "buildx") {
+    if !plugins.iter().any(|plugin| plugin["Name"] == "buildx") {
         plugins.push(json!({
             "Name": "buildx",
             "SchemaVersion": "0.1.0",
@@ -86,7 +89,7 @@ fn installed(config_dir: &Path) -> Vec<Value> {
 /// Returns the help section that lists plugins, or an empty string if there are none.
 pub fn help(config_dir: &Path) -> String {
     let line = |about: &Value| {
-        format!("  {:<9} {}{}\n", about.text("Name"), about.text("ShortDescription"), about.text("Err"))
+        format!("  {:<9} {}{}\n", text(about, "Name"), text(about, "ShortDescription"), text(about, "Err"))
     };
     let lines: String = installed(config_dir).iter().map(line).collect();
     if lines.is_empty() { lines } else { format!("\nPlugins:\n{lines}") }
@@ -128,7 +131,7 @@ impl Plugin {
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
             .map_err(Error::io(operation()))?;
         let about: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        if about.text("SchemaVersion").is_empty() || about.text("Vendor").is_empty() {
+        if text(&about, "SchemaVersion").is_empty() || text(&about, "Vendor").is_empty() {
             return Err(Error::Stream(format!("failed to {}: missing SchemaVersion or Vendor", operation())));
         }
         Ok(about)

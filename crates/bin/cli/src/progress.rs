@@ -1,11 +1,12 @@
 //! Progress display for pulls and pushes. Draws bars on a terminal and prints plain lines when
 //! output is redirected.
 
-use crate::client::frames::{Documents, error_of};
+use crate::client::Call;
+use crate::client::frames::error_of;
+use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
+use gantry_api::progress::JsonMessage;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use serde_json::Value;
 use std::collections::HashMap;
 use std::io::{IsTerminal, Write};
 
@@ -20,22 +21,17 @@ pub enum ProgressOutput {
     Nothing,
 }
 
-/// Displays a progress stream until it ends, passing `aux` messages to the callback. Fails if the daemon
-/// reports an error in the stream.
-pub async fn follow(
-    mut documents: Documents,
-    show: ProgressOutput,
-    mut aux: impl FnMut(&Value),
-) -> Result<()> {
+/// Sends a request and shows its stream of progress messages. Fails if one of them is an error.
+pub async fn follow(call: Call, show: ProgressOutput, context: &Context) -> Result<()> {
+    let mut messages = context.client.documents::<JsonMessage>(call).await?;
     let mut view = View::new(show);
-    while let Some(message) = documents.next().await? {
+    while let Some(message) = messages.next().await? {
         if let Some(text) = error_of(&message) {
             view.finish();
             return Err(Error::Stream(text));
         }
-        match message.get("aux") {
-            Some(document) => aux(document),
-            None => view.take(&message),
+        if message.aux.is_none() {
+            view.take(&message);
         }
     }
     view.finish();
@@ -62,17 +58,17 @@ impl View {
     }
 
     /// Shows a progress message of the Engine API.
-    pub fn take(&mut self, message: &Value) {
+    pub fn take(&mut self, message: &JsonMessage) {
         if self.show == ProgressOutput::Nothing {
             return;
         }
-        let (id, status, stream) = (message.text("id"), message.text("status"), message.text("stream"));
+        let [id, status, stream] =
+            [&message.id, &message.status, &message.stream].map(|it| it.as_deref().unwrap_or_default());
         if !stream.is_empty() {
             return self.line(stream.trim_end_matches('\n'));
         }
-        let total = message.int("progressDetail.total").max(0).unsigned_abs();
-        let current = message.int("progressDetail.current").max(0).unsigned_abs();
-        self.step(id, status, current, total);
+        let detail = message.progress_detail.clone().unwrap_or_default();
+        self.step(id, status, detail.current.unwrap_or(0), detail.total.unwrap_or(0));
     }
 
     /// Shows an object's status, with a progress bar if `total` (in bytes) is nonzero.

@@ -1,8 +1,9 @@
 //! Attaches the user's terminal to a container's standard streams.
 
-use crate::client::{Call, Client, Hijacked, Query, frames};
+use crate::client::{Call, Client, Hijacked, frames};
 use crate::error::{Error, Result};
 use crate::terminal::{self, DetachFilter, FilteredInput, RawMode};
+use gantry_endpoints::docker::{KillContainer, ResizeContainer};
 use rustix::process::Signal;
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -97,15 +98,17 @@ async fn send_input(mut to: impl AsyncWrite + Unpin, keys: Vec<u8>) -> io::Resul
 }
 
 /// Spawns a task that sends the terminal size to the daemon, initially and after each resize.
-pub fn follow_size(client: std::sync::Arc<Client>, path: String) -> JoinHandle<()> {
+pub fn follow_size(
+    client: std::sync::Arc<Client>,
+    resize: impl Fn(Option<u16>, Option<u16>) -> Call + Send + 'static,
+) -> JoinHandle<()> {
     gantry_task::spawn(async move {
         let Ok(mut changes) = signal(SignalKind::window_change()) else { return };
         // The first request may fail if the TTY does not exist yet, in which case the size given at creation
         // applies.
         loop {
             if let Some((rows, columns)) = terminal::size() {
-                let query = Query::new().set("h", rows).set("w", columns);
-                let _ = client.execute(Call::post(path.clone()).query(query)).await;
+                let _ = client.execute(resize(Some(rows), Some(columns))).await;
             }
             if changes.recv().await.is_none() {
                 return;
@@ -129,6 +132,11 @@ const PROXIED_SIGNALS: [(Signal, &str); 8] = [
 
 /// Number of SIGINT or SIGTERM signals after which the CLI exits even if the container is still running.
 const FORCE_EXIT_SIGNAL_COUNT: usize = 3;
+
+/// Like [`follow_size`], for the terminal of a container.
+pub fn follow_container_size(client: std::sync::Arc<Client>, id: String) -> JoinHandle<()> {
+    follow_size(client, move |h, w| ResizeContainer { id: id.clone(), h, w }.into())
+}
 
 /// Spawns a task that forwards signals to a container.
 ///
@@ -155,8 +163,8 @@ pub fn proxy_signals(client: std::sync::Arc<Client>, container: String) -> JoinH
                         eprintln!("got {FORCE_EXIT_SIGNAL_COUNT} SIGTERM/SIGINTs, forcefully exiting");
                         std::process::exit(1);
                     }
-                    let path = format!("/containers/{}/kill", crate::client::segment(&container));
-                    let _ = client.post(path, Query::new().set("signal", name)).await;
+                    let _ =
+                        client.call(KillContainer { id: container.clone(), signal: Some(name.into()) }).await;
                 }
             });
         }

@@ -3,6 +3,7 @@
 use crate::error::{Error, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use gantry_api::auth::AuthConfig;
 use gantry_model::reference::Reference;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -245,22 +246,19 @@ pub fn server_key(domain: &str) -> String {
 
 /// Encodes credentials as an `X-Registry-Auth` header value.
 pub fn header(credentials: &Credentials, server: &str) -> String {
-    URL_SAFE.encode(auth_config(credentials, server).to_string())
+    URL_SAFE.encode(json!(auth_config(credentials, server)).to_string())
 }
 
 /// Converts credentials to the API's `AuthConfig` object.
-pub fn auth_config(credentials: &Credentials, server: &str) -> Value {
-    let mut config = Map::new();
-    let mut put = |key: &str, value: &str| {
-        if !value.is_empty() {
-            config.insert(key.to_owned(), Value::String(value.to_owned()));
-        }
-    };
-    put("username", &credentials.user);
-    put("password", &credentials.password);
-    put("identitytoken", &credentials.token);
-    put("serveraddress", server);
-    Value::Object(config)
+pub fn auth_config(credentials: &Credentials, server: &str) -> AuthConfig {
+    let Credentials { user: username, password, token: identitytoken } = credentials.clone();
+    AuthConfig {
+        username,
+        password,
+        identitytoken,
+        serveraddress: server.to_owned(),
+        ..AuthConfig::default()
+    }
 }
 
 fn bare_server(key: &str) -> &str {

@@ -17,14 +17,12 @@ mod source;
 pub use options::{Options, frontend, platforms};
 pub use source::{LocalDockerfile, Source};
 
-use crate::client::{Call, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use gantry_api::build::{BuildBody, BuiltImage};
+use gantry_endpoints::docker::{InspectImage, InspectNetwork, ListImages, RemoveImage};
 use gantry_model::build::Report;
 use progress::Progress;
-use serde_json::Value;
 
 /// The result of a build.
 pub enum BuildOutcome {
@@ -91,9 +89,8 @@ async fn request(source: &Source, given: &Options, context: &Context) -> Result<
 
 /// Returns the gateway address of the default bridge network, which `host-gateway` resolves to.
 async fn gateway(context: &Context) -> Result<String> {
-    let network: Value = context.client.get("/networks/bridge").await?;
-    let configured = network.list("IPAM.Config").iter().map(|config| config.text("Gateway"));
-    let found = configured.map(str::to_owned).find(|gateway| !gateway.is_empty());
+    let network = context.client.call(InspectNetwork { id: "bridge".into(), verbose: false }).await?;
+    let found = network.ipam.config.into_iter().map(|it| it.gateway).find(|gateway| !gateway.is_empty());
     found.ok_or_else(|| {
         Error::invalid("--add-host: cannot resolve host-gateway because the default network has no gateway")
     })
@@ -102,19 +99,24 @@ async fn gateway(context: &Context) -> Result<String> {
 /// Returns the IDs of the images that the daemon has before the build. Pass the result to [`forget`], so that
 /// those images are not removed after the export.
 pub async fn known(context: &Context) -> Result<Vec<String>> {
-    let images: Value = context.client.get("/images/json").await?;
-    Ok(images.list("").iter().map(|image| image.text("Id").to_owned()).collect())
+    Ok(context.client.call(ListImages::default()).await?.into_iter().map(|image| image.id).collect())
 }
 
 /// Removes the images of a build whose result is not wanted in the image store. An image is kept if it
 /// existed before the build, has a tag or is in use.
 pub async fn forget(built: &BuiltImage, known: &[String], context: &Context) {
     for id in built.others.iter().chain([&built.id]).filter(|id| !known.contains(id)) {
-        let path = format!("/images/{}", image_path(id));
         let removed = async {
-            let is_tagged =
-                !context.client.get::<Value>(format!("{path}/json")).await?.list("RepoTags").is_empty();
-            if is_tagged { Ok(()) } else { context.client.execute(Call::delete(&path)).await }
+            if context
+                .client
+                .call(InspectImage { name: id.clone(), indexes: false })
+                .await?
+                .repo_tags
+                .is_empty()
+            {
+                context.client.call(RemoveImage { name: id.clone(), ..Default::default() }).await?;
+            }
+            Ok(())
         };
         match removed.await {
             Err(Error::Daemon { status: 404 | 409, .. }) | Ok(()) => {}

@@ -1,9 +1,9 @@
 //! Client for the daemon API. It opens one connection per request and negotiates the API version once.
 //!
-//! Gantry-specific endpoints are defined by the types in `gantry_endpoints`: see [`Client::call`] and
-//! [`Call::from`]. Docker API requests are built with [`Call`].
+//! The endpoints are defined by the types in `gantry_endpoints`: see [`Client::call`] and [`Call::from`].
 
 pub mod connect;
+mod decode;
 pub mod frames;
 mod watch;
 
@@ -13,26 +13,27 @@ use crate::error::{Error, Result};
 use crate::host::Host;
 use bytes::Bytes;
 use connect::Stream;
+use decode::decode;
+use frames::Documents;
 use futures_util::TryStreamExt;
 use futures_util::future::BoxFuture;
 use gantry_api::error::ErrorBody;
 use gantry_api::filters::Filters;
 use gantry_endpoints::cluster::ConnectToNode;
-use gantry_endpoints::content::Buffered;
+use gantry_endpoints::content::{Buffered, JsonLines};
+use gantry_endpoints::docker::Ping;
 use gantry_endpoints::resources::ListResources;
-use gantry_endpoints::{Endpoint, Output, SEGMENT};
+use gantry_endpoints::{Endpoint, Operation, Output};
 use gantry_resources::RawResource;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, UPGRADE};
-use http::{Method, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use http_body_util::combinators::BoxBody;
-use http_body_util::{BodyExt, Empty, Full, StreamBody};
+use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use percent_encoding::{AsciiSet, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use std::io;
 use tokio::io::AsyncRead;
 use tokio::sync::OnceCell;
@@ -48,65 +49,6 @@ impl<E: Endpoint<Body: Serialize, Response: Buffered<Value: DeserializeOwned>>> 
 /// The body of a request.
 pub type Body = BoxBody<Bytes, io::Error>;
 
-const IMAGE: &AsciiSet = &SEGMENT.remove(b'/').remove(b':').remove(b'@');
-
-/// Percent-encodes an ID or name as one path segment.
-pub fn segment(text: &str) -> String {
-    utf8_percent_encode(text, SEGMENT).to_string()
-}
-
-/// Percent-encodes an image reference for use in a path, preserving its slashes.
-pub fn image_path(text: &str) -> String {
-    utf8_percent_encode(text, IMAGE).to_string()
-}
-
-/// The query parameters of a request.
-#[derive(Debug, Clone, Default)]
-pub struct Query(Vec<(String, String)>);
-
-impl Query {
-    /// Creates an empty query.
-    pub fn new() -> Query {
-        Query::default()
-    }
-
-    /// Appends `key=value`.
-    #[must_use]
-    pub fn set(mut self, key: &str, value: impl ToString) -> Query {
-        self.0.push((key.to_owned(), value.to_string()));
-        self
-    }
-
-    /// Appends `key=1` if `on` is true.
-    #[must_use]
-    pub fn flag(self, key: &str, on: bool) -> Query {
-        if on { self.set(key, 1) } else { self }
-    }
-
-    /// Appends `key=value` if `value` is `Some`.
-    #[must_use]
-    pub fn option(self, key: &str, value: Option<impl ToString>) -> Query {
-        match value {
-            Some(value) => self.set(key, value),
-            None => self,
-        }
-    }
-
-    /// Encodes `--filter key=value` arguments as the `filters` query parameter.
-    pub fn filters(self, filters: &[String]) -> Result<Query> {
-        if filters.is_empty() {
-            return Ok(self);
-        }
-        Ok(self.set("filters", parse_filters(filters)?.to_json()))
-    }
-
-    fn text(&self) -> String {
-        let pairs: Vec<String> =
-            self.0.iter().map(|(k, v)| format!("{}={}", segment(k), segment(v))).collect();
-        if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
-    }
-}
-
 /// Parses `--filter key=value` arguments.
 pub fn parse_filters(filters: &[String]) -> Result<Filters> {
     let mut parsed = Filters::default();
@@ -121,66 +63,39 @@ pub fn parse_filters(filters: &[String]) -> Result<Filters> {
     Ok(parsed)
 }
 
-/// A request's path, query, headers and body.
+/// A request with its headers and its encoded body.
 pub struct Call {
-    method: Method,
-    path: String,
-    query: Query,
+    operation: &'static Operation,
+    request: gantry_endpoints::Request<()>,
     headers: Vec<(&'static str, String)>,
     body: Body,
-    content_type: Option<&'static str>,
     /// Whether the path is prefixed with the API version. Gantry-specific endpoints are unversioned.
     is_versioned: bool,
 }
 
 impl<E: Endpoint<Body: Serialize>> From<E> for Call {
     fn from(endpoint: E) -> Call {
-        let request = endpoint.into_request();
-        let method = request.method.parse().expect("endpoints have standard methods");
-        let query = Query(request.query.into_iter().map(|(name, value)| (name.to_owned(), value)).collect());
-        let call = Call { query, is_versioned: false, ..Call::new(method, request.path) };
-        match &request.body {
-            Some(body) => call.json(body),
-            None => call,
+        let gantry_endpoints::Request { method, path, query, body } = endpoint.into_request();
+        // Serialization cannot fail for the API's request types.
+        let json = body.map(|body| serde_json::to_vec(&body).unwrap_or_default());
+        Call {
+            operation: E::OPERATION,
+            request: gantry_endpoints::Request { method, path, query, body: None },
+            headers: Vec::from_iter(json.as_ref().map(|_| ("content-type", "application/json".to_owned()))),
+            body: full(json.unwrap_or_default()),
+            is_versioned: E::OPERATION.is_docker(),
         }
     }
 }
 
+fn full(bytes: Vec<u8>) -> Body {
+    Full::new(Bytes::from(bytes)).map_err(|never| match never {}).boxed()
+}
+
 impl Call {
-    /// Creates a request with an empty body.
-    pub fn new(method: Method, path: impl Into<String>) -> Call {
-        let body = Empty::new().map_err(|never| match never {}).boxed();
-        Call {
-            method,
-            path: path.into(),
-            query: Query::new(),
-            headers: Vec::new(),
-            body,
-            content_type: None,
-            is_versioned: true,
-        }
-    }
-
-    /// Creates a `GET` request.
-    pub fn get(path: impl Into<String>) -> Call {
-        Call::new(Method::GET, path)
-    }
-
-    /// Creates a `POST` request.
-    pub fn post(path: impl Into<String>) -> Call {
-        Call::new(Method::POST, path)
-    }
-
-    /// Creates a `DELETE` request.
-    pub fn delete(path: impl Into<String>) -> Call {
-        Call::new(Method::DELETE, path)
-    }
-
-    /// Sets the query.
-    #[must_use]
-    pub fn query(mut self, query: Query) -> Call {
-        self.query = query;
-        self
+    /// Returns the method and the path, for error messages.
+    fn name(&self) -> String {
+        format!("{} {}", self.request.method, self.request.path)
     }
 
     /// Omits the API version from the path, so that the request need not wait for its negotiation.
@@ -189,30 +104,16 @@ impl Call {
         Call { is_versioned: false, ..self }
     }
 
-    /// Adds a request header. The value is not validated here. If it contains control characters, sending the
-    /// request fails.
-    #[must_use]
-    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Call {
-        self.headers.push((name, value.into()));
+    /// Adds a header if `value` is `Some`. If it contains control characters, sending the request fails.
+    fn header(mut self, name: &'static str, value: Option<String>) -> Call {
+        self.headers.extend(value.map(|value| (name, value)));
         self
     }
 
-    /// Adds a header if `value` is `Some`.
+    /// Adds credentials for a registry.
     #[must_use]
-    pub fn header_option(self, name: &'static str, value: Option<String>) -> Call {
-        match value {
-            Some(value) => self.header(name, value),
-            None => self,
-        }
-    }
-
-    /// Sets a JSON body. Serialization cannot fail for the API's request types.
-    #[must_use]
-    pub fn json(mut self, body: &impl Serialize) -> Call {
-        let text = serde_json::to_vec(body).unwrap_or_default();
-        self.body = Full::new(Bytes::from(text)).map_err(|never| match never {}).boxed();
-        self.content_type = Some("application/json");
-        self
+    pub fn with_auth(self, auth: Option<String>) -> Call {
+        self.header("X-Registry-Auth", auth)
     }
 
     /// Sets a body that is streamed from `reader`.
@@ -224,8 +125,7 @@ impl Call {
     ) -> Call {
         let frames = tokio_util::io::ReaderStream::with_capacity(reader, 64 * 1024).map_ok(Frame::data);
         self.body = StreamBody::new(frames).boxed();
-        self.content_type = Some(content_type);
-        self
+        self.header("content-type", Some(content_type.to_owned()))
     }
 }
 
@@ -301,7 +201,7 @@ impl Client {
             if let Some(wanted) = wanted {
                 return Ok(wanted);
             }
-            let response = self.exchange(Call::get("/_ping"), "/_ping".to_owned(), false).await?;
+            let response = self.exchange(Ping {}.into(), "/_ping".to_owned(), false).await?;
             let server =
                 response.headers().get("api-version").and_then(|v| v.to_str().ok()).unwrap_or("1.24");
             Ok(older(server, API_VERSION).to_owned())
@@ -311,12 +211,12 @@ impl Client {
 
     async fn target(&self, call: &Call) -> Result<String> {
         let prefix = if call.is_versioned { format!("/v{}", self.version().await?) } else { String::new() };
-        Ok(format!("{prefix}{}{}", call.path, call.query.text()))
+        Ok(format!("{prefix}{}", call.request.target()))
     }
 
-    /// Calls a Gantry-specific endpoint and returns the decoded response.
+    /// Calls an endpoint and returns the decoded response.
     pub async fn call<E: TypedEndpoint>(&self, endpoint: E) -> Result<Output<E>> {
-        self.parse(endpoint.into()).await
+        self.call_with_auth(endpoint, None).await
     }
 
     /// Returns the resources of a kind that match the `name=value` filters.
@@ -330,12 +230,19 @@ impl Client {
         endpoint: E,
         auth: Option<String>,
     ) -> Result<Output<E>> {
-        self.parse(Call::from(endpoint).header_option("X-Registry-Auth", auth)).await
+        let call = Call::from(endpoint).with_auth(auth);
+        if E::Response::IS_EMPTY {
+            // Docker's daemon sends a body in some of these responses.
+            self.execute(call).await?;
+            return decode(b"null", E::OPERATION.id, E::OPERATION);
+        }
+        self.parse(call).await
     }
 
     /// Sends a request and returns the response. Any status other than 2xx or 304 is an error.
-    pub async fn send(&self, call: Call) -> Result<Response<Incoming>> {
-        let (operation, target) = (format!("{} {}", call.method, call.path), self.target(&call).await?);
+    pub async fn send(&self, call: impl Into<Call>) -> Result<Response<Incoming>> {
+        let call = call.into();
+        let (operation, target) = (call.name(), self.target(&call).await?);
         let response = self.exchange(call, target, false).await?;
         if response.status().is_success() || response.status() == StatusCode::NOT_MODIFIED {
             return Ok(response);
@@ -343,39 +250,52 @@ impl Client {
         Err(response_error(response, operation).await)
     }
 
-    /// Sends a request and decodes the JSON response. An empty or `null` body yields `T::default()`.
-    pub async fn json<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T> {
-        Ok(self.parse::<Option<T>>(call).await?.unwrap_or_default())
+    /// Sends a request, and returns the future of its JSON body as soon as the headers have arrived.
+    pub async fn begin<T: DeserializeOwned>(
+        &self,
+        call: Call,
+    ) -> Result<impl Future<Output = Result<T>> + use<T>> {
+        let (name, operation) = (call.name(), call.operation);
+        let body = self.send(call).await?.into_body();
+        Ok(async move {
+            let body =
+                body.collect().await.map_err(|source| Error::Http { operation: name.clone(), source })?;
+            decode(&body.to_bytes(), &name, operation)
+        })
     }
 
-    /// Sends a request and decodes the JSON response, treating an empty body as `null`.
-    async fn parse<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
-        let operation = format!("{} {}", call.method, call.path);
-        let body = self.send(call).await?.into_body().collect().await;
-        let body = body.map_err(|source| Error::Http { operation: operation.clone(), source })?.to_bytes();
-        let text = if body.trim_ascii().is_empty() { b"null".as_slice() } else { &body };
-        serde_json::from_slice(text).map_err(|source| Error::Answer { operation, source })
-    }
-
-    /// Sends a `GET` request and decodes the JSON response.
-    pub async fn get<T: DeserializeOwned + Default>(&self, path: impl Into<String>) -> Result<T> {
-        self.json(Call::get(path)).await
+    /// Sends a request that has an upload, or whose response is wanted as another type, and decodes the JSON
+    /// response.
+    pub async fn parse<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
+        self.begin(call).await?.await
     }
 
     /// Sends a request and discards the response body.
     pub async fn execute(&self, call: Call) -> Result<()> {
-        self.json::<Value>(call).await.map(drop)
+        let operation = call.name();
+        let body = self.send(call).await?.into_body().collect().await;
+        body.map(drop).map_err(|source| Error::Http { operation, source })
     }
 
-    /// Sends an empty `POST` request and discards the response body.
-    pub async fn post(&self, path: impl Into<String>, query: Query) -> Result<()> {
-        self.execute(Call::post(path).query(query)).await
+    /// Calls an endpoint that streams JSON documents.
+    pub async fn stream<T: DeserializeOwned, E: Endpoint<Body: Serialize, Response = JsonLines<T>>>(
+        &self,
+        endpoint: E,
+    ) -> Result<Documents<T>> {
+        self.documents(endpoint.into()).await
+    }
+
+    /// Like [`Client::stream`], for a request with credentials or an upload.
+    pub async fn documents<T: DeserializeOwned>(&self, call: Call) -> Result<Documents<T>> {
+        let (name, operation) = (call.name(), call.operation);
+        Ok(Documents::new(self.send(call).await?.into_body(), name, operation))
     }
 
     /// Sends a request that upgrades the connection to a raw stream.
-    pub async fn hijack(&self, call: Call) -> Result<Hijacked> {
+    pub async fn hijack(&self, call: impl Into<Call>) -> Result<Hijacked> {
+        let call = call.into();
         let target = self.target(&call).await?;
-        let operation = format!("{} {}", call.method, call.path);
+        let operation = call.name();
         let response = self.exchange(call, target, true).await?;
         let multiplexed = match response.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok()) {
             Some("application/vnd.docker.multiplexed-stream") => Some(true),
@@ -415,13 +335,13 @@ impl Client {
             let host = connect::connect(&self.host).await?;
             // The manager forwards the caller's identity, so the target node never sees the token.
             let signed = |call: Call| {
-                call.header_option("authorization", self.token().map(|token| format!("Bearer {token}")))
+                call.header("authorization", self.token().map(|token| format!("Bearer {token}")))
             };
             let Some(node) = &self.node else {
                 return exchange_on(host, signed(call), target, upgrade).await.map_err(|it| self.explain(it));
             };
             let connect = Call::from(ConnectToNode { id: node.clone() });
-            let path = connect.path.clone();
+            let path = connect.request.target();
             let connected =
                 exchange_on(host, signed(connect), path, true).await.map_err(|it| self.explain(it))?;
             let stream = upgraded(connected, format!("connect to node {node}")).await?;
@@ -437,15 +357,13 @@ async fn exchange_on(
     target: String,
     upgrade: bool,
 ) -> Result<Response<Incoming>> {
-    let operation = format!("{} {}", call.method, call.path);
+    let operation = call.name();
     let mut request = Request::builder()
-        .method(call.method)
+        .method(call.request.method)
         .uri(target)
         .header(HOST, "gantry")
         .header("User-Agent", concat!("Gantry-Client/", env!("CARGO_PKG_VERSION")));
-    if let Some(kind) = call.content_type {
-        request = request.header(CONTENT_TYPE, kind);
-    }
+
     if upgrade {
         request = request.header(CONNECTION, "Upgrade").header(UPGRADE, "tcp");
     }
@@ -504,12 +422,6 @@ fn without_status(message: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_cannot_leave_their_place_in_a_path() {
-        assert_eq!(segment("../a b?c"), "..%2Fa%20b%3Fc");
-        assert_eq!(image_path("localhost:5000/a@sha256:1?"), "localhost:5000/a@sha256:1%3F");
-    }
 
     #[test]
     fn filters_of_one_key_are_joined() {

@@ -1,9 +1,10 @@
 //! State shared by all operations: the API client, the user's configuration and the frontend.
 
 use crate::auth::ConfigFile;
-use crate::client::{Call, Client, Query};
+use crate::client::{Call, Client};
 use crate::error::{Error, Result};
 use crate::event::{Event, Frontend, Operation, Status};
+use gantry_endpoints::docker::PullImage;
 use gantry_model::reference::Reference;
 use gantry_resources::application::api::{DeployResponse, ObjectName, ServiceChange};
 use std::path::PathBuf;
@@ -34,16 +35,12 @@ impl Context {
     }
 
     /// Builds the request to pull an image, with the parameters in `query`.
-    pub fn pull_request(&self, query: Query, image: &str, platform: Option<&str>) -> Result<Call> {
+    pub fn pull_request(&self, image: &str, platform: Option<&str>, private: Option<bool>) -> Result<Call> {
         let reference =
             Reference::parse(image).map_err(|e| Error::invalid(e.to_string()))?.with_default_tag();
-        let query = query
-            .set("fromImage", reference.familiar_name())
-            .set("tag", reference.selector())
-            .option("platform", platform);
-        Ok(Call::post("/images/create")
-            .query(query)
-            .header_option("X-Registry-Auth", self.config()?.header_for(image)?))
+        let (tag, platform) = (Some(reference.selector()), platform.map(str::to_owned));
+        let request = PullImage { image: reference.familiar_name(), tag, platform, private };
+        Ok(Call::from(request).with_auth(self.config()?.header_for(image)?))
     }
 
     /// Shows a line of an operation's result.

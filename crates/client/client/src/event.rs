@@ -3,7 +3,7 @@
 use crate::build_progress::BuildProgress;
 use crate::error::Error;
 use futures_util::future::BoxFuture;
-use serde_json::Value;
+use gantry_api::progress::JsonMessage;
 
 /// Shows events to the user, for example on a terminal or in the dashboard.
 pub trait Frontend: Send + Sync {
@@ -33,7 +33,7 @@ pub enum Event<'a> {
     /// it is meant for programs.
     Operation { operation: Operation, status: Status, kind: &'a str, name: &'a str },
     /// A progress message of the Engine API about the pull of `image`.
-    Pull { image: &'a str, update: &'a Value, is_quiet: bool },
+    Pull { image: &'a str, update: &'a JsonMessage, is_quiet: bool },
     /// The preceding `Status` or `Pull` events get no more updates.
     End,
     /// The progress of a build.

@@ -20,7 +20,7 @@ pub mod csv;
 pub mod error;
 pub mod event;
 pub mod host;
-pub mod json;
+
 pub mod name;
 pub mod pipe;
 pub mod platform;

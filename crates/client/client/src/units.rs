@@ -113,6 +113,11 @@ pub fn precise_stamp(text: &str) -> String {
     )
 }
 
+/// Like [`precise_stamp`]. Returns an empty string for `None`.
+pub fn precise_time(time: Option<gantry_model::time::Time>) -> String {
+    time.map(|time| precise_stamp(&time.to_string())).unwrap_or_default()
+}
+
 /// Converts a `--since` or `--until` value to a Unix time of the form `seconds.nanoseconds`. Accepts these
 /// formats:
 ///

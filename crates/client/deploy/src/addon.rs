@@ -11,13 +11,13 @@ use crate::context::Context;
 use crate::deployment::{Deployments, IfRunning};
 use crate::error::{Error, Result};
 use crate::images::ImageOptions;
-use crate::json::JsonPath;
 use crate::up::{self, Options, Origin};
 use crate::{project, report, units};
 use gantry_compose::application::service_name;
 use gantry_compose::{Project, Variables};
 use gantry_endpoints::addons::InspectAddon;
 use gantry_endpoints::plans::{ControlPlan, ListBackupCoverage};
+use gantry_endpoints::resources::InspectResource;
 use gantry_model::backup::BackupHealth;
 use gantry_model::operation_status::{OperationState, OperationStatus, OperationType};
 use gantry_model::plan::PlanCommand;
@@ -28,7 +28,7 @@ use gantry_resources::addon::{
 use template::{LOGIN, REBUILT_AT};
 
 /// The number of nodes that an add-on needs to survive the loss of one.
-const HA_NODES: i64 = 3;
+const HA_NODES: u64 = 3;
 /// Leaves room for suffixes such as `_sentinel-primary` in a DNS label.
 const MAX_NAME_LEN: usize = 40;
 /// The variable with the image that runs before an overlay is deployed.
@@ -129,7 +129,7 @@ fn print_binding(addon: &Addon, context: &Context) {
 }
 
 async fn warn_about_nodes(addon: &Addon, context: &Context) -> Result<()> {
-    if addon.has(HA) && project::info(context).await?.int("Swarm.Nodes") < HA_NODES {
+    if addon.has(HA) && project::info(context).await?.swarm.nodes.unwrap_or(0) < HA_NODES {
         context.warn(format!(
             "with fewer than {HA_NODES} nodes, the add-on does not survive the loss of a node"
         ));
@@ -217,7 +217,8 @@ async fn check_unchanged(addon: &Addon, context: &Context) -> Result<()> {
 /// Fails before an image is built if the add-on is to have backups without a destination. The server checks
 /// that too, for users who cannot see the destination.
 async fn check_destination(addon: &Addon, context: &Context) -> Result<()> {
-    let config = context.client.get::<serde_json::Value>("/gantry/resources/backup-config/default");
+    let config =
+        context.client.call(InspectResource { kind: "backup-config".into(), name: "default".into() });
     let is_missing = addon.has(BACKUP)
         && project::if_in_cluster(config.await, context)
             .await

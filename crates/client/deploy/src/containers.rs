@@ -1,22 +1,22 @@
 //! Locates a service's containers and the nodes that run them.
 
-use crate::client::{Call, Query, segment};
+use crate::client::parse_filters;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use gantry_api::container::ContainerSummary;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE, service_name};
+use gantry_endpoints::docker::{GetInfo, InspectService, ListContainers, ListNodes, ListTasks};
 use gantry_endpoints::plans::ListMembers;
 use gantry_model::member::PRIMARY;
-use gantry_model::task::TaskCondition;
-use serde_json::Value;
+use gantry_model::node::NodeState;
+use gantry_model::task::{Task, TaskState};
 
 /// A running container.
 pub struct Container {
     /// Container ID.
     pub id: String,
     /// Replica number within the service, or 0 for global services and one-off containers.
-    pub number: i64,
+    pub number: u64,
     /// Command context whose API requests go to the container's node.
     pub node: Context,
 }
@@ -30,9 +30,9 @@ pub struct Nodes {
 impl Nodes {
     /// Queries the connected daemon for its node ID.
     pub async fn read(context: &Context) -> Result<Nodes> {
-        let info: Value = context.client.get("/info").await?;
+        let info = context.client.call(GetInfo {}).await?;
         // A standalone node reports an empty ID, as Docker clients expect.
-        Ok(Nodes { here: info.text("Swarm.NodeID").to_owned(), context: context.clone() })
+        Ok(Nodes { here: info.swarm.node_id, context: context.clone() })
     }
 
     /// Returns a command context whose API requests go to node `id`.
@@ -44,13 +44,13 @@ impl Nodes {
     /// Returns a context for each ready node.
     pub async fn all(context: &Context) -> Result<Vec<Context>> {
         let nodes = Nodes::read(context).await?;
-        let known: Value = match context.client.get("/nodes").await {
+        let known = match context.client.call(ListNodes::default()).await {
             // The daemon is not part of a cluster, so it is the only node.
             Err(Error::Daemon { status: 503, .. }) => return Ok(vec![context.clone()]),
             known => known?,
         };
-        let ready = known.list("").iter().filter(|node| node.text("Status.State") == "ready");
-        Ok(ready.map(|node| nodes.at(node.text("ID"))).collect())
+        let ready = known.iter().filter(|node| node.status.state == NodeState::Ready);
+        Ok(ready.map(|node| nodes.at(node.id.as_str())).collect())
     }
 }
 
@@ -62,11 +62,10 @@ pub fn filters(name: &str) -> [String; 2] {
 /// Returns the current container of each replica that matches `filters`, with the context of its node. Omits
 /// the containers of earlier tasks, which nodes keep for their logs.
 pub async fn current(filters: &[String], context: &Context) -> Result<Vec<(ContainerSummary, Context)>> {
-    let query = Query::new().flag("all", true).filters(filters)?;
+    let request = ListContainers { all: true, filters: parse_filters(filters)?, ..Default::default() };
     let mut found: Vec<(ContainerSummary, Context)> = Vec::new();
     for node in Nodes::all(context).await? {
-        let listed: Vec<ContainerSummary> =
-            node.client.json(Call::get("/containers/json").query(query.clone())).await?;
+        let listed = node.client.call(request.clone()).await?;
         found.extend(listed.into_iter().map(|container| (container, node.clone())));
     }
     // A task's name is `SERVICE.SLOT.ID`.
@@ -86,10 +85,9 @@ pub async fn singles(project: &str, service: &str, context: &Context) -> Result<
         format!("label={LABEL_SERVICE}={service}"),
         "label=com.docker.compose.oneoff=True".to_owned(),
     ];
-    let query = Query::new().flag("all", true).filters(&filters)?;
-    let found: Value = context.client.json(Call::get("/containers/json").query(query)).await?;
-    let single = |one: &Value| Container { id: one.text("Id").to_owned(), number: 0, node: context.clone() };
-    Ok(found.list("").iter().map(single).collect())
+    let request = ListContainers { all: true, filters: parse_filters(&filters)?, ..Default::default() };
+    let found = context.client.call(request).await?;
+    Ok(found.into_iter().map(|it| Container { id: it.id, number: 0, node: context.clone() }).collect())
 }
 
 /// Returns the running containers of an application's service, ordered by replica number.
@@ -103,45 +101,39 @@ pub async fn of_application(project: &str, service: &str, context: &Context) -> 
 }
 
 /// Returns whether the task's last reported state is starting or running.
-pub fn is_alive(task: &Value) -> bool {
-    matches!(task.text("Status.State"), "starting" | "running") && !is_stopped(task)
+pub fn is_alive(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Starting | TaskState::Running) && !task.is_stopped_by_user()
 }
 
-/// Returns whether a user has stopped the task's container.
-pub fn is_stopped(task: &Value) -> bool {
-    task.text("Status.GantryCondition") == TaskCondition::Stopped.as_str()
+/// Returns the ID of the task's container, or an empty string.
+pub fn container_id(task: &Task) -> &str {
+    task.container_id().map_or("", |id| id.as_str())
 }
 
-/// Returns whether `task` runs the unpromoted version of a blue-green or canary update of `service`.
-pub fn is_candidate(task: &Value, service: &Value) -> bool {
-    let stable = service.at("GantryStagedUpdate.StableVersion").as_i64();
-    stable.is_some_and(|stable| task.int("GantrySpecVersion") > stable)
+/// Returns the task's replica number, and the node if it has none.
+pub fn slot(task: &Task) -> (u64, Option<gantry_model::id::NodeId>) {
+    (task.slot, (task.slot == 0).then(|| task.node_id.clone()))
 }
 
 /// Returns a service's running containers, ordered by replica number. A replica's stable container precedes
 /// its candidate.
 pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>> {
     let filters = [format!("service={service}"), "desired-state=running".to_owned()];
-    let query = Query::new().filters(&filters)?;
-    let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
-    if tasks.list("").is_empty() {
+    let mut running = context.client.call(ListTasks { filters: parse_filters(&filters)? }).await?;
+    if running.is_empty() {
         // Distinguish a missing service from one without tasks.
-        let _service: Value = context.client.get(format!("/services/{}", segment(service))).await?;
+        context.client.call(InspectService { id: service.into() }).await?;
     }
-    let mut running: Vec<&Value> = tasks.list("").iter().filter(|task| is_alive(task)).collect();
+    running.retain(is_alive);
     // Include a task that is not yet healthy only if it is alone in its slot.
-    let slot = |task: &Value| {
-        (task.int("Slot"), if task.int("Slot") == 0 { task.text("NodeID").to_owned() } else { String::new() })
-    };
-    running.sort_by_key(|task| {
-        (slot(task), task.text("Status.State") == "starting", task.int("GantrySpecVersion"))
-    });
-    running.dedup_by(|later, first| slot(later) == slot(first) && later.text("Status.State") == "starting");
+    let is_starting = |task: &Task| task.status.state == TaskState::Starting;
+    running.sort_by_key(|task| (slot(task), is_starting(task), task.spec_version));
+    running.dedup_by(|later, first| slot(later) == slot(first) && is_starting(later));
     let nodes = Nodes::read(context).await?;
-    let container = |task: &&Value| Container {
-        id: task.text("Status.ContainerStatus.ContainerID").to_owned(),
-        number: task.int("Slot"),
-        node: nodes.at(task.text("NodeID")),
+    let container = |task: &Task| Container {
+        id: container_id(task).to_owned(),
+        number: task.slot,
+        node: nodes.at(task.node_id.as_str()),
     };
     Ok(running.iter().map(container).collect())
 }
@@ -152,7 +144,7 @@ pub async fn preferred(service: &str, context: &Context) -> Result<Container> {
     if running.len() > 1 {
         // A service that is not stateful has no members.
         let members = context.client.call(ListMembers { id: service.to_owned() }).await.unwrap_or_default();
-        let member = |number: i64| members.iter().find(|it| it.slot.cast_signed() == number);
+        let member = |number: u64| members.iter().find(|it| it.slot == number);
         running
             .sort_by_key(|it| std::cmp::Reverse(member(it.number).map(|it| (it.role == PRIMARY, it.ready))));
     }

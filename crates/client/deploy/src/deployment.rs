@@ -7,7 +7,6 @@ use super::transfers::Transfers;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::event::{Operation, Status};
-use crate::json::JsonPath;
 use crate::units;
 use gantry_api::error::{ErrorKind, ObjectKind, RefusedObject};
 use gantry_client::client::Watch;
@@ -265,7 +264,7 @@ impl<'a> Deployments<'a> {
                 "Started fault {fault}. Run `gantry fault report {fault}` to see its effects."
             ));
         }
-        let staged: Vec<_> = addresses.services.iter().filter(|it| project::awaits_promotion(it)).collect();
+        let staged: Vec<_> = addresses.services.iter().filter(|it| it.awaits_promotion()).collect();
         let release = match (submitted.release, submitted.restored_release) {
             (Some(new), Some(base)) if new != base => format!(" as release {new} (same as release {base})"),
             (new, _) => new.map(|number| format!(" as release {number}")).unwrap_or_default(),
@@ -277,7 +276,8 @@ impl<'a> Deployments<'a> {
             summary(&ended.changed, submitted)
         ));
         for service in staged {
-            self.context.notice(format!("{} is {}", key(service), service.text("UpdateStatus.Message")));
+            let message = service.update_status.as_ref().map_or("", |it| &it.message);
+            self.context.notice(format!("{} is {message}", key(service)));
         }
         Ok(addresses)
     }

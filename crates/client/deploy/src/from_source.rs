@@ -9,11 +9,10 @@ use super::recipe::Recipe;
 use super::source::{Source, compose_file};
 use super::up::{self, Origin};
 use super::{checkout, load, ports, test_stage};
-use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use gantry_compose::Request;
+use gantry_endpoints::docker::InspectService;
 use gantry_endpoints::worker::{Checkout, Deployed};
 use serde_json::{Value, json};
 use std::io::Write;
@@ -117,8 +116,8 @@ async fn request(
 
 /// Returns the application's current published port, so that a redeployment can reuse it.
 async fn present_port(name: &str, context: &Context) -> Option<String> {
-    let service: Value = context.client.get(format!("/services/{name}_{SERVICE}")).await.ok()?;
-    let port = service.list("Endpoint.Ports").first()?.int("PublishedPort");
+    let service = context.client.call(InspectService { id: format!("{name}_{SERVICE}") }).await.ok()?;
+    let port = service.endpoint.ports.first()?.published_port;
     (port > 0).then(|| port.to_string())
 }
 
@@ -183,10 +182,10 @@ fn project(
 
 /// Reports the application's URLs.
 async fn report_address(name: &str, context: &Context) -> Result<()> {
-    let service: Value = context.client.json(Call::get(format!("/services/{name}_{SERVICE}"))).await?;
+    let service = context.client.call(InspectService { id: format!("{name}_{SERVICE}") }).await?;
     let node = ports::host(context).await?;
-    for port in service.list("Endpoint.Ports") {
-        context.output(format!("http://{node}:{}", port.int("PublishedPort")));
+    for port in service.endpoint.ports {
+        context.output(format!("http://{node}:{}", port.published_port));
     }
     Ok(())
 }

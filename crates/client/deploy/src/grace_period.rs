@@ -1,11 +1,10 @@
 //! Overrides a service's `stop_grace_period` with the value of `--timeout`.
 
 use super::{containers, project};
-use crate::client::{Call, segment};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
-use serde_json::json;
+use gantry_api::container::UpdateBody;
+use gantry_endpoints::docker::UpdateContainer;
 
 /// Sets the stop timeout on the running containers of an application's services that `is_meant` selects by
 /// key. The timeout is stored on the containers, so every operation that later stops them uses it.
@@ -18,14 +17,14 @@ pub async fn give(
     let Some(seconds) = seconds else { return Ok(()) };
     let mut services = project::chosen(name, &[], context).await?;
     services.retain(|service| is_meant(project::key(service)));
-    let requests = services.iter().map(|service| of_service(service.text("ID"), seconds, context));
+    let requests = services.iter().map(|service| of_service(service.id.as_str(), seconds, context));
     context.client.all(requests.collect()).await.map(drop)
 }
 
 async fn of_service(service: &str, seconds: i64, context: &Context) -> Result<()> {
     for container in containers::running(service, context).await? {
-        let call = Call::post(format!("/containers/{}/update", segment(&container.id)));
-        match container.node.client.execute(call.json(&json!({"GantryStopTimeout": seconds}))).await {
+        let body = UpdateBody { stop_timeout: Some(seconds), ..UpdateBody::default() };
+        match container.node.client.call(UpdateContainer { id: container.id.clone(), body }).await {
             // The container has already been removed.
             Err(error) if error.is_not_found() => {}
             // A node that is down must not keep the other containers from stopping.
@@ -36,7 +35,7 @@ async fn of_service(service: &str, seconds: i64, context: &Context) -> Result<()
                     error.sentence()
                 ));
             }
-            given => given?,
+            given => drop(given?),
         }
     }
     Ok(())

@@ -3,25 +3,25 @@
 pub mod build;
 
 use super::project;
-use crate::client::frames::{Documents, error_of};
-use crate::client::{Query, image_path};
+use crate::client::frames::error_of;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::event::{Event, Operation, Status};
-use crate::json::JsonPath;
+use gantry_api::image::{ImageInspect, RunConfig};
 use gantry_compose::application::{Facts, Image, service_name};
 use gantry_compose::model::{MountKind, PullPolicy};
 use gantry_compose::{Project, Service};
+use gantry_endpoints::docker::{GetInfo, InspectImage};
 use gantry_endpoints::images::{ListDistributedImages, PullServiceImage};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use gantry_model::service::ServiceSpec;
 use jiff::Timestamp;
-use serde::Deserialize;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+type Inspected = ImageInspect<RunConfig>;
 
 /// Overrides for building and pulling images.
 #[derive(Debug, Clone, Default)]
@@ -77,7 +77,7 @@ pub async fn find(
     context: &Context,
 ) -> Result<BTreeMap<String, Image>> {
     let mut images = BTreeMap::new();
-    let mut ready: BTreeMap<String, Value> = BTreeMap::new();
+    let mut ready: BTreeMap<String, Inspected> = BTreeMap::new();
     let names = BTreeSet::from_iter(project.images().filter(|name| !name.is_empty()));
     let inspected =
         context.client.all(names.iter().map(|name| inspect_image(name, context)).collect()).await?;
@@ -158,10 +158,10 @@ pub async fn find_mounted(
 /// A service spec carries registry credentials only for the registry of the service's main image, so nodes
 /// cannot pull a private image from another registry. If the user has credentials for that registry, the
 /// image is therefore pinned by ID. Nodes then fetch the image from each other.
-fn to_mount(project: &Project, name: &str, found: &Value, context: &Context) -> Result<Image> {
+fn to_mount(project: &Project, name: &str, found: &Inspected, context: &Context) -> Result<Image> {
     let mut image = image(name, found);
     if !has_credentials_for_mount(project, name) && context.config()?.header_for(name)?.is_some() {
-        (image.id, image.platforms) = (found.text("Id").to_owned(), own(found));
+        (image.id, image.platforms) = (found.id.clone(), own(found));
     }
     Ok(image)
 }
@@ -232,8 +232,8 @@ pub fn order(project: &Project) -> Vec<String> {
     order
 }
 
-async fn inspect_image(name: &str, context: &Context) -> Result<Option<Value>> {
-    match context.client.get(format!("/images/{}/json?indexes=1", image_path(name))).await {
+async fn inspect_image(name: &str, context: &Context) -> Result<Option<Inspected>> {
+    match context.client.call(InspectImage { name: name.into(), indexes: true }).await {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.is_missing_image() => Ok(None),
         Err(error) => Err(error),
@@ -246,7 +246,7 @@ pub async fn is_here(name: &str, context: &Context) -> bool {
 }
 
 /// Returns whether an image that this node has needs no build or pull.
-fn is_current(service: &Service, found: &Value, options: &ImageOptions) -> bool {
+fn is_current(service: &Service, found: &Inspected, options: &ImageOptions) -> bool {
     let policy = options.pull.clone().or_else(|| service.when_pulled());
     match policy {
         _ if service.build.is_some() && !options.no_build => {
@@ -266,7 +266,7 @@ async fn one(
     options: &ImageOptions,
     log: &mut String,
     context: &Context,
-) -> Result<Value> {
+) -> Result<Inspected> {
     let here = inspect_image(name, context).await?;
     let policy = options.pull.clone().or_else(|| service.when_pulled());
     let is_missing = here.is_none();
@@ -338,7 +338,7 @@ async fn deployed(
     is_preferred: bool,
     context: &Context,
 ) -> Result<Option<Deployed>> {
-    if !is_preferred && context.client.get::<Value>("/info").await?.int("Swarm.Managers") < 2 {
+    if !is_preferred && context.client.call(GetInfo {}).await?.swarm.managers.unwrap_or(0) < 2 {
         return Ok(None);
     }
     // A mounted image may be the main image of another service. Anyone can give a service the application's
@@ -347,13 +347,13 @@ async fn deployed(
     let keys = project.services.keys().filter(|other| is_wanted(other));
     let names: BTreeSet<String> = keys.map(|key| service_name(&project.name, key)).collect();
     let services = project::chosen(&project.name, &[], context).await?;
-    let mut services = services.iter().filter(|service| names.contains(service.text("Spec.Name")));
+    let mut services = services.iter().filter(|service| names.contains(&service.spec.name));
     Ok(services.find_map(|service| {
-        let container = service.at("Spec.TaskTemplate.ContainerSpec");
-        let (image, id) = (container.text("Image"), container.text("GantryImageID"));
+        let container = service.spec.task_template.container_spec.as_ref()?;
+        let (image, id) = (&container.image, &container.image_id);
         let (pinned, is_id) = if id.is_empty() { (image, false) } else { (id, true) };
         (is_pinned_as(name, image) && (is_id || image.contains('@'))).then(|| Deployed {
-            service_id: service.text("ID").to_owned(),
+            service_id: service.id.to_string(),
             pinned: pinned.to_owned(),
             is_id,
         })
@@ -368,7 +368,7 @@ async fn reuse(
     platform: &str,
     options: &ImageOptions,
     context: &Context,
-) -> Result<Option<Value>> {
+) -> Result<Option<Inspected>> {
     let found = if options.needs_tags {
         None
     } else {
@@ -392,7 +392,7 @@ async fn inspect_existing(
     name: &str,
     keeps_deployed: bool,
     context: &Context,
-) -> Result<Option<Value>> {
+) -> Result<Option<Inspected>> {
     let here = inspect_image(name, context).await?;
     if here.is_some() && !keeps_deployed {
         return Ok(here);
@@ -423,9 +423,9 @@ fn is_pinned_as(name: &str, pinned: &str) -> bool {
 /// Pulls an image. An empty `platform` is the daemon's.
 pub async fn pull(project: &Project, name: &str, platform: &str, context: &Context) -> Result<()> {
     // An image that is mounted by its ID must be shared. See `to_mount`.
-    let query = Query::new().set("private", has_credentials_for_mount(project, name));
-    let call = context.pull_request(query, name, Some(platform).filter(|text| !text.is_empty()))?;
-    let mut updates: Documents = Documents::new(context.client.send(call).await?.into_body());
+    let private = Some(has_credentials_for_mount(project, name));
+    let call = context.pull_request(name, Some(platform).filter(|text| !text.is_empty()), private)?;
+    let mut updates = context.client.documents(call).await?;
     Operation::Pull.report(Status::Working, "Image", name, context);
     let followed = async {
         while let Some(update) = updates.next().await? {
@@ -472,27 +472,30 @@ pub(crate) async fn latest_digest(tag: &str, platform: &str, context: &Context) 
 
 /// Returns when a tag was last pulled or set on this node.
 pub(crate) async fn tagged_at(tag: &str, context: &Context) -> Result<Option<Timestamp>> {
-    Ok(inspect_image(tag, context).await?.and_then(|found| found.text("Metadata.LastTagTime").parse().ok()))
+    Ok(inspect_image(tag, context).await?.and_then(|found| found.metadata.last_tag_time.parse().ok()))
 }
 
-fn is_older(found: &Value, age: Duration) -> bool {
-    let tagged: Option<Timestamp> = found.text("Metadata.LastTagTime").parse().ok();
+fn is_older(found: &Inspected, age: Duration) -> bool {
+    let tagged: Option<Timestamp> = found.metadata.last_tag_time.parse().ok();
     let elapsed = tagged.map(|tagged| Timestamp::now().duration_since(tagged).unsigned_abs());
     elapsed.is_none_or(|elapsed| elapsed > age)
 }
 
 /// Pins an image by its registry digest if it has one, otherwise by its ID.
-fn image(name: &str, found: &Value) -> Image {
-    let volumes = found.pairs("Config.Volumes").into_iter().map(|(path, _)| path.to_owned()).collect();
-    let ports = found.pairs("Config.ExposedPorts").into_iter();
-    let ports = ports.filter_map(|(port, _)| port.strip_suffix("/tcp")?.parse().ok()).collect();
+fn image(name: &str, found: &Inspected) -> Image {
+    let volumes = found.config.volumes.keys().cloned().collect();
+    let ports = found
+        .config
+        .exposed_ports
+        .keys()
+        .filter_map(|port| port.strip_suffix("/tcp")?.parse().ok())
+        .collect();
     let is_id = name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     let named = if is_id { format!("sha256:{name}") } else { name.to_owned() };
-    let local =
-        Image { reference: named, id: found.text("Id").to_owned(), volumes, ports, platforms: own(found) };
+    let local = Image { reference: named, id: found.id.clone(), volumes, ports, platforms: own(found) };
     let Ok(reference) = Reference::parse(name) else { return local };
     let repository = reference.familiar_name();
-    let digest = found.list("RepoDigests").iter().filter_map(Value::as_str).find_map(|known| {
+    let digest = found.repo_digests.iter().find_map(|known| {
         let (name, digest) = known.split_once('@')?;
         (name == repository).then(|| Digest::parse(digest).ok()).flatten()
     });
@@ -501,13 +504,13 @@ fn image(name: &str, found: &Value) -> Image {
         Some(given) => (local.reference, given),
         None => (format!("{}@{digest}", reference.with_default_tag().familiar()), digest),
     };
-    let listed = Vec::deserialize(&found["GantryIndexes"][digest.to_string()]);
+    let listed = found.indexes.as_ref().and_then(|all| all.get(&digest.to_string())).cloned();
     Image { reference, id: String::new(), platforms: listed.unwrap_or(local.platforms), ..local }
 }
 
 /// Returns the platform of the inspected image itself, without the other platforms of its index.
-fn own(found: &Value) -> Vec<Platform> {
-    vec![Platform::new(found.text("Os"), found.text("Architecture"), None)]
+fn own(found: &Inspected) -> Vec<Platform> {
+    vec![Platform::new(&found.os, &found.architecture, None)]
 }
 
 #[cfg(test)]
@@ -527,6 +530,7 @@ mod tests {
     fn an_image_is_pinned_by_what_the_nodes_can_find() {
         let digest = format!("sha256:{}", "a".repeat(64));
         let known = json!({"Id": "sha256:1", "RepoDigests": [format!("nginx@{digest}")], "Config": {"Volumes": {"/d": {}}}});
+        let known = serde_json::from_value(known).unwrap();
         let pinned = image("nginx", &known);
         assert_eq!((pinned.reference, pinned.id), (format!("nginx:latest@{digest}"), String::new()));
         assert_eq!(pinned.volumes, ["/d"]);

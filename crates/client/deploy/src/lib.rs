@@ -51,4 +51,4 @@ mod untrusted;
 pub mod up;
 pub mod worker;
 
-use gantry_client::{client, context, error, event, json, units};
+use gantry_client::{client, context, error, event, units};

@@ -3,10 +3,9 @@
 use super::project::{self, key};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use gantry_endpoints::applications::{IngressRoute, ListRoutes};
-use gantry_model::service::{PortConfig, PublishMode};
-use serde_json::Value;
+use gantry_endpoints::docker::GetInfo;
+use gantry_model::service::{PortConfig, PublishMode, Service};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -15,17 +14,13 @@ fn is_of_host(port: &PortConfig) -> bool {
     port.publish_mode == PublishMode::Host
 }
 
-fn read_all(ports: &[Value]) -> impl Iterator<Item = PortConfig> {
-    ports.iter().filter_map(|port| serde_json::from_value(port.clone()).ok())
-}
-
 /// Returns the hostname or IP address at which the user can reach this node, formatted for use in a URL.
 pub async fn host(context: &Context) -> Result<String> {
-    let info: Value = context.client.get("/info").await?;
+    let info = context.client.call(GetInfo {}).await?;
     // A user who pushes over SSH reaches this node at the connection's server address.
     let called = std::env::var("SSH_CONNECTION").unwrap_or_default();
     let called = called.split(' ').nth(2).filter(|address| !address.is_empty());
-    let known = Some(info.text("Swarm.NodeAddr")).filter(|address| !address.is_empty());
+    let known = Some(info.swarm.node_addr.as_str()).filter(|address| !address.is_empty());
     Ok(bracketed(known.or(called).unwrap_or("localhost")))
 }
 
@@ -37,7 +32,7 @@ fn bracketed(host: &str) -> String {
 #[derive(Default)]
 pub struct Addresses {
     /// The deployed services.
-    pub services: Vec<Value>,
+    pub services: Vec<Service>,
     host: String,
     routes: Vec<IngressRoute>,
 }
@@ -48,7 +43,7 @@ impl Addresses {
         let routes = context.client.call(ListRoutes {});
         let (services, host, mut routes) =
             tokio::try_join!(project::services(name, context), host(context), routes)?;
-        let is_own = |route: &IngressRoute| services.iter().any(|it| it.text("Spec.Name") == route.service);
+        let is_own = |route: &IngressRoute| services.iter().any(|it| it.spec.name == route.service);
         let left = |routes: &[IngressRoute]| {
             routes.iter().filter(|it| is_own(it)).filter_map(|it| it.start_period_left).max().unwrap_or(0)
         };
@@ -74,7 +69,7 @@ impl Addresses {
     /// Reports the URLs of the routes, and then the published addresses.
     pub fn report(&self, context: &Context) {
         for service in &self.services {
-            let own = self.routes.iter().filter(|route| route.service == service.text("Spec.Name"));
+            let own = self.routes.iter().filter(|route| route.service == service.spec.name);
             let urls: BTreeSet<&str> = own.flat_map(|route| &route.urls).map(String::as_str).collect();
             if !urls.is_empty() {
                 context.notice(format!(
@@ -85,8 +80,7 @@ impl Addresses {
             }
         }
         for service in &self.services {
-            let ports: Vec<_> = read_all(service.list("Endpoint.Ports")).collect();
-            if let Some(text) = addresses(&ports, &self.host) {
+            if let Some(text) = addresses(&service.endpoint.ports, &self.host) {
                 context.notice(format!("{} is available at {text}", key(service)));
             }
         }

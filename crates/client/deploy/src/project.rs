@@ -1,17 +1,21 @@
 //! Collects the facts that the conversion of a project needs, and looks up its deployed services.
 
-use crate::client::{Call, Query, frames};
+use crate::client::{Call, frames, parse_filters};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
+use gantry_api::swarm::InitBody;
+use gantry_api::system::InfoResponse;
 use gantry_compose::Project;
 use gantry_compose::application::{Facts, HostFile, LABEL_STACK, filter_files};
-use gantry_compose::model::{FileMount, MountKind, Secret, Service, Unprinted};
+use gantry_compose::model::{FileMount, MountKind, Secret, Unprinted};
 use gantry_endpoints::applications::WaitUntilSettled;
+use gantry_endpoints::docker::{
+    GetInfo, InitSwarm, ListContainers, ListNetworks, ListNodes, ListServices, ListTasks, TaskLogs,
+};
 use gantry_model::node::{Node, NodeRole};
 use gantry_model::platform::Platform;
-use gantry_model::service::ServiceSpec;
-use serde_json::{Value, json};
+use gantry_model::service::{GenericResource, Service};
+use gantry_model::task::Task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -81,8 +85,7 @@ const CREDENTIALS: (&str, &str) = ("docker-config", "/run/secrets/docker");
 /// service can pull images.
 pub fn add_credentials(project: &mut Project, context: &Context) -> Result<()> {
     let (key, dir) = CREDENTIALS;
-    let users: Vec<&mut Service> =
-        project.services.values_mut().filter(|service| service.use_api_socket).collect();
+    let users: Vec<_> = project.services.values_mut().filter(|service| service.use_api_socket).collect();
     if users.is_empty() {
         return Ok(());
     }
@@ -98,17 +101,20 @@ pub fn add_credentials(project: &mut Project, context: &Context) -> Result<()> {
 }
 
 /// Returns the daemon's `/info`, and negotiates the API version in the same round trip.
-pub async fn info(context: &Context) -> Result<Value> {
-    Ok(tokio::try_join!(context.client.json(Call::get("/info").unversioned()), context.client.version())?.0)
+pub async fn info(context: &Context) -> Result<InfoResponse> {
+    Ok(tokio::try_join!(
+        context.client.parse(Call::from(GetInfo {}).unversioned()),
+        context.client.version()
+    )?
+    .0)
 }
 
 /// Collects the host and cluster information needed to convert the project, except for images.
-pub async fn facts(project: &Project, info: &Value, context: &Context) -> Result<Facts> {
-    let has_other_nodes = info.int("Swarm.Nodes") > 1;
+pub async fn facts(project: &Project, info: &InfoResponse, context: &Context) -> Result<Facts> {
+    let has_other_nodes = info.swarm.nodes > Some(1);
     let node_networks = if project.networks.values().any(|network| network.external) {
-        let known: Value = context.client.get("/networks").await?;
-        let own = known.list("").iter().filter(|network| network.text("Scope") == "local");
-        own.map(|network| network.text("Name").to_owned()).collect()
+        let known = context.client.call(ListNetworks::default()).await?;
+        known.into_iter().filter(|network| network.scope == "local").map(|network| network.name).collect()
     } else {
         BTreeSet::new()
     };
@@ -129,8 +135,8 @@ pub async fn facts(project: &Project, info: &Value, context: &Context) -> Result
         devices,
         has_other_nodes,
         is_local,
-        platform: Some(Platform::new(info.text("OSType"), info.text("Architecture"), None)),
-        this_node: texts([info.at("Name"), info.at("Swarm.NodeID")].into_iter()),
+        platform: Some(Platform::new(&info.os_type, &info.architecture, None)),
+        this_node: vec![info.name.clone(), info.swarm.node_id.clone()],
         ..Facts::default()
     })
 }
@@ -139,9 +145,9 @@ pub async fn facts(project: &Project, info: &Value, context: &Context) -> Result
 /// [`ensure_cluster`] will create.
 ///
 /// Returns `None` if the cluster has several nodes or the nodes cannot be listed.
-async fn only_node(info: &Value, context: &Context) -> Result<Option<Node>> {
-    if info.text("Swarm.LocalNodeState") != "inactive" {
-        return match context.client.get::<Vec<Node>>("/nodes").await {
+async fn only_node(info: &InfoResponse, context: &Context) -> Result<Option<Node>> {
+    if !info.swarm.is_inactive() {
+        return match context.client.call(ListNodes::default()).await {
             Ok(mut nodes) => Ok(nodes.pop().filter(|_| nodes.is_empty())),
             // The user lacks permission to list nodes, or the daemon is a worker or locked, which a later
             // request reports.
@@ -152,10 +158,10 @@ async fn only_node(info: &Value, context: &Context) -> Result<Option<Node>> {
     let mut node = Node::default();
     node.spec.role = NodeRole::Manager;
     let description = &mut node.description;
-    info.text("Name").clone_into(&mut description.hostname);
-    info.text("OSType").clone_into(&mut description.platform.os);
-    info.text("Architecture").clone_into(&mut description.platform.architecture);
-    let labels = info.list("Labels").iter().filter_map(|label| label.as_str()?.split_once('='));
+    info.name.clone_into(&mut description.hostname);
+    info.os_type.clone_into(&mut description.platform.os);
+    info.architecture.clone_into(&mut description.platform.architecture);
+    let labels = info.labels.iter().filter_map(|label| label.split_once('='));
     description.engine.labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     Ok(Some(node))
 }
@@ -163,25 +169,19 @@ async fn only_node(info: &Value, context: &Context) -> Result<Option<Node>> {
 /// Returns two things: the list of devices on each node, and the kinds of generic resource that exist
 /// anywhere in the cluster.
 async fn offers(
-    info: &Value,
+    info: &InfoResponse,
     has_other_nodes: bool,
     context: &Context,
 ) -> Result<(Vec<Vec<String>>, BTreeSet<String>)> {
-    let kind =
-        |one: &Value| [one.text("NamedResourceSpec.Kind"), one.text("DiscreteResourceSpec.Kind")].concat();
+    let kind = |one: &GenericResource| one.kind().to_owned();
     if !has_other_nodes {
-        let devices = texts(info.list("DiscoveredDevices").iter().map(|device| device.at("ID")));
-        return Ok((vec![devices], info.list("GenericResources").iter().map(kind).collect()));
+        let devices = info.discovered_devices.iter().map(|device| device.id.clone()).collect();
+        return Ok((vec![devices], info.generic_resources.iter().flatten().map(kind).collect()));
     }
-    let nodes: Value = context.client.get("/nodes").await?;
-    let devices = |node: &Value| texts(node.list("Description.Engine.GantryDevices").iter());
-    let resources =
-        nodes.list("").iter().flat_map(|node| node.list("Description.Resources.GenericResources"));
-    Ok((nodes.list("").iter().map(devices).collect(), resources.map(kind).collect()))
-}
-
-fn texts<'a>(values: impl Iterator<Item = &'a Value>) -> Vec<String> {
-    values.filter_map(Value::as_str).map(str::to_owned).collect()
+    let nodes = context.client.call(ListNodes::default()).await?;
+    let kinds =
+        nodes.iter().flat_map(|node| &node.description.resources.generic_resources).map(kind).collect();
+    Ok((nodes.into_iter().map(|node| node.description.engine.devices).collect(), kinds))
 }
 
 /// Rejects writable bind mounts whose source is in a `temporary` directory, because data written there would
@@ -211,46 +211,41 @@ pub fn check_data_is_durable(project: &Project, temporary: &std::path::Path) -> 
 /// Fails if `docker compose` has created containers for this project, because those containers would keep
 /// running alongside the new services.
 pub async fn check_free(name: &str, context: &Context) -> Result<()> {
-    let query = Query::new().flag("all", true).filters(&super::containers::filters(name))?;
-    let containers: Value = context.client.json(Call::get("/containers/json").query(query)).await?;
-    let is_ours = |container: &Value| {
-        container.pairs("Labels").iter().any(|(label, _)| *label == "com.docker.swarm.service.id")
-    };
-    match containers.list("").iter().find(|container| !is_ours(container)) {
+    let filters = parse_filters(&super::containers::filters(name))?;
+    let containers = context.client.call(ListContainers { all: true, filters, ..Default::default() }).await?;
+    match containers.iter().find(|it| !it.labels.contains_key("com.docker.swarm.service.id")) {
         None => Ok(()),
         Some(other) => Err(Error::invalid(format!(
             "application {name} is managed by docker compose on this machine (container {}), so run \
              `docker compose down` first. That command keeps the volumes, and Gantry will reuse them",
-            other.list("Names").first().and_then(Value::as_str).unwrap_or_default().trim_start_matches('/')
+            other.names.first().map_or("", |name| name.trim_start_matches('/'))
         ))),
     }
 }
 
 /// Initializes a single-node cluster if this node is not in a cluster yet. No ports are opened.
 pub async fn ensure_cluster(context: &Context) -> Result<()> {
-    let call = Call::post("/swarm/init").json(&json!({"GantryAlone": true}));
-    match context.client.execute(call).await {
+    match context.client.call(InitSwarm { body: InitBody { alone: true, ..InitBody::default() } }).await {
         // On a worker or locked manager, the next service request reports the actual problem.
         Err(Error::Daemon { status: 503, .. }) => Ok(()),
-        other => other,
+        other => other.map(drop),
     }
 }
 
-/// Returns a query that filters for an application's objects.
-pub fn of_application(name: &str) -> Result<Query> {
-    Query::new().filters(&[format!("label={LABEL_STACK}={name}")])
+/// Returns the tasks of an application.
+pub async fn tasks(name: &str, context: &Context) -> Result<Vec<Task>> {
+    context.client.call(ListTasks { filters: parse_filters(&[format!("label={LABEL_STACK}={name}")])? }).await
 }
 
 /// Returns an application's deployed services.
-pub async fn services(name: &str, context: &Context) -> Result<Vec<Value>> {
-    let answer: Value = context.client.json(Call::get("/services").query(of_application(name)?)).await?;
-    Ok(answer.list("").to_vec())
+pub async fn services(name: &str, context: &Context) -> Result<Vec<Service>> {
+    let filters = parse_filters(&[format!("label={LABEL_STACK}={name}")])?;
+    context.client.call(ListServices { filters, status: false }).await
 }
 
 /// Returns a service's key in the Compose file.
-pub fn key(service: &Value) -> &str {
-    let named = service.at("Spec.Labels").get(gantry_compose::application::LABEL_SERVICE);
-    named.and_then(Value::as_str).unwrap_or_else(|| service.text("Spec.Name"))
+pub fn key(service: &Service) -> &str {
+    gantry_resources::application::service_key(&service.spec)
 }
 
 /// Turns the response to a request for the cluster's state into `None` if the node has no cluster.
@@ -259,17 +254,13 @@ pub fn key(service: &Value) -> &str {
 /// applications.
 pub async fn if_in_cluster<T>(response: Result<T>, context: &Context) -> Result<Option<T>> {
     match response {
-        Err(Error::Daemon { status: 503, .. })
-            if info(context).await?.text("Swarm.LocalNodeState") == "inactive" =>
-        {
-            Ok(None)
-        }
+        Err(Error::Daemon { status: 503, .. }) if info(context).await?.swarm.is_inactive() => Ok(None),
         other => other.map(Some),
     }
 }
 
 /// Returns the `wanted` services of an application, or all of them if `wanted` is empty.
-pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<Vec<Value>> {
+pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<Vec<Service>> {
     let mut services = if_in_cluster(services(name, context).await, context).await?.unwrap_or_default();
     if let Some(unknown) = wanted.iter().find(|wanted| !services.iter().any(|known| key(known) == **wanted)) {
         return Err(Error::invalid(format!("application {name} has no service {unknown}")));
@@ -280,9 +271,14 @@ pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<
 
 /// Returns the last 20 lines of a task's logs.
 pub async fn log_tail(task: &str, context: &Context) -> Result<String> {
-    let query = Query::new().set("stdout", 1).set("stderr", 1).set("tail", 20);
-    let call = Call::get(format!("/tasks/{}/logs", crate::client::segment(task))).query(query);
-    let reader = frames::reader(context.client.send(call).await?);
+    let request = TaskLogs {
+        id: task.into(),
+        stdout: true,
+        stderr: true,
+        tail: Some("20".into()),
+        ..Default::default()
+    };
+    let reader = frames::reader(context.client.send(request).await?);
     let mut said = std::io::Cursor::new(Vec::new());
     let mut also = std::io::Cursor::new(Vec::new());
     let copied = frames::copy_framed(reader, &mut said, &mut also).await.map_err(std::io::Error::from);
@@ -291,29 +287,12 @@ pub async fn log_tail(task: &str, context: &Context) -> Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Deserializes the spec from a service inspect response.
-pub fn read_spec(service: &serde_json::Value) -> Result<ServiceSpec> {
-    serde_json::from_value(service.at("Spec").clone())
-        .map_err(|source| Error::Answer { operation: "read the service spec".into(), source })
-}
-
-/// Returns whether the service is a job that has no containers between runs, and so does not need to
-/// converge.
-pub fn is_transient(service: &Value) -> bool {
-    read_spec(service).is_ok_and(|spec| gantry_model::job::is_transient(&spec))
-}
-
-/// Returns whether a service's blue-green or canary update is ready to be promoted.
-pub fn awaits_promotion(service: &Value) -> bool {
-    service.at("GantryStagedUpdate.AwaitsPromotion").as_bool() == Some(true)
-}
-
 /// Waits until routing is up to date, so that published ports and service names lead to the tasks that are
 /// currently running.
 pub async fn settled(context: &Context) -> Result<()> {
     match context.client.call(WaitUntilSettled {}).await {
         // Other engines do not have this endpoint.
         Err(error) if error.is_not_found() => Ok(()),
-        other => other,
+        other => other.map(drop),
     }
 }

@@ -4,11 +4,9 @@
 
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use gantry_compose::Project;
 use gantry_compose::model::{Provider, Service};
 use serde::Deserialize;
-use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -68,15 +66,17 @@ pub async fn provide(project: &mut Project, context: &Context) -> Result<()> {
 
 /// Applies the same changes to the project as [`provide`], but does not run any provider. The variables that
 /// the providers would return are instead copied from the deployed services in `known`.
-pub fn as_before<'p>(project: &'p Project, known: &[Value]) -> Result<Cow<'p, Project>> {
+pub fn as_before<'p>(
+    project: &'p Project,
+    known: &[gantry_model::service::Service],
+) -> Result<Cow<'p, Project>> {
     let mut project = Cow::Borrowed(project);
     while let Some((name, provider)) = next(&project.services) {
         program(&name, &provider, &project)?;
         hand_over(project.to_mut(), &name, |service, prefix| {
             let known = known.iter().filter(|known| super::project::key(known) == service);
-            let lines = known.flat_map(|known| known.list("Spec.TaskTemplate.ContainerSpec.Env"));
-            let pairs = lines
-                .filter_map(|line| line.as_str().filter(|line| line.starts_with(prefix))?.split_once('='));
+            let lines = known.flat_map(|it| &it.spec.task_template.container_spec).flat_map(|it| &it.env);
+            let pairs = lines.filter(|line| line.starts_with(prefix)).filter_map(|line| line.split_once('='));
             pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
         });
     }

@@ -4,19 +4,17 @@ use super::deployment::{Deployments, IfRunning};
 use super::{images, preview};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::project;
 use gantry_compose::Project;
 use gantry_compose::application::Facts;
 use gantry_compose::model::PullPolicy;
 use gantry_endpoints::applications::{RedeployApplication, RollBackApplication};
 use gantry_model::pull_auth::PullAuth;
-use gantry_model::service::ServiceSpec;
+use gantry_model::service::{Service, ServiceSpec};
 use gantry_resources::application::api::{RedeployRequest, RollbackRequest};
 use gantry_resources::application::{LABEL_HASH, LABEL_STACK};
 use gantry_resources::release::{Release, ReleaseState, ReleaseStatus};
 use gantry_resources::{Metadata, RawResource, Resource, from_value};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A release with its metadata and status.
@@ -38,12 +36,11 @@ impl StoredRelease {
 
     /// Returns the release's services that have been removed, or that serve the version of another
     /// deployment.
-    pub fn replaced(&self, services: &[Value]) -> Vec<&str> {
+    pub fn replaced(&self, services: &[Service]) -> Vec<&str> {
         let is_served = |spec: &ServiceSpec| {
-            services.iter().filter(|service| service.text("Spec.Name") == spec.name).any(|service| {
-                let stable = service.at("GantryStagedUpdate.StableSpec");
-                let labels = if stable.is_null() { service.at("Spec") } else { stable }.at("Labels");
-                labels[LABEL_HASH].as_str() == spec.labels.get(LABEL_HASH).map(String::as_str)
+            services.iter().filter(|service| service.spec.name == spec.name).any(|service| {
+                let serving = service.staged_update.as_ref().map_or(&service.spec, |it| &it.stable_spec);
+                serving.labels.get(LABEL_HASH) == spec.labels.get(LABEL_HASH)
             })
         };
         self.spec.services.iter().filter(|(_, spec)| !is_served(spec)).map(|(key, _)| key.as_str()).collect()
@@ -146,11 +143,11 @@ pub(crate) async fn keep_refreshed(
     project: &Project,
     options: &images::ImageOptions,
     facts: &mut Facts,
-    existing: &[Value],
+    existing: &[Service],
     context: &Context,
 ) -> Result<()> {
-    let changed = |service: &Value| {
-        let (key, deployed) = (project::key(service), service.text("Spec.TaskTemplate.ContainerSpec.Image"));
+    let changed = |service: &Service| {
+        let (key, deployed) = (project::key(service), service.spec.task_template.image());
         let image = facts
             .images
             .get(key)
@@ -223,8 +220,9 @@ mod tests {
         release.spec.services.get_mut("web").unwrap().labels.insert(LABEL_HASH.into(), "1".into());
         let spec = |hash: &str| serde_json::json!({"Name": "web", "Labels": {LABEL_HASH: hash}});
         let staged = serde_json::json!({"Spec": spec("2"), "GantryStagedUpdate": {"StableSpec": spec("1")}});
-        assert!(release.replaced(&[staged]).is_empty());
-        assert_eq!(release.replaced(&[serde_json::json!({"Spec": spec("2")})]), ["web"]);
+        let service = |json| serde_json::from_value(json).unwrap();
+        assert!(release.replaced(&[service(staged)]).is_empty());
+        assert_eq!(release.replaced(&[service(serde_json::json!({"Spec": spec("2")}))]), ["web"]);
         assert_eq!(release.replaced(&[]), ["web"]);
     }
 }

@@ -134,11 +134,7 @@ fn write(path: PathBuf, text: &[u8]) -> Result<()> {
     if std::fs::read(&path).is_ok_and(|known| known == text) {
         return Ok(());
     }
-    let operation = || format!("write {}", path.display());
-    let dir = path.parent().unwrap_or(&path);
-    let mut file = tempfile::NamedTempFile::new_in(dir).map_err(Error::io(operation()))?;
-    std::io::Write::write_all(&mut file, text).map_err(Error::io(operation()))?;
-    file.persist(&path).map_err(|error| Error::io(operation())(error.error)).map(drop)
+    gantry_client::auth::replace(&path, text)
 }
 
 #[cfg(test)]

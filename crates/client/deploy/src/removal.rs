@@ -6,15 +6,14 @@ use super::{grace_period, preview, project};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::event::{Operation, Status};
-use crate::json::JsonPath;
 use gantry_compose::Project;
 use gantry_compose::application::is_generated;
 use gantry_endpoints::applications::{InspectRemoval, RemoveApplication};
 use gantry_model::operation_status::OperationState;
+use gantry_model::service::Service;
 use gantry_model::task_volume::ANONYMOUS_LABEL;
 use gantry_resources::application::api::{DeployRequest, ObjectName};
 use gantry_resources::removal::{RemovalProgress, RemovalRequest, VolumePolicy, WaitingFor};
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -170,21 +169,19 @@ pub(crate) async fn remove_anonymous_volumes(
     timeout: Option<i64>,
     context: &Context,
 ) -> Result<()> {
-    let is_deployed = |service: &Value| request.services.contains_key(project::key(service));
-    let has_anonymous = |service: &Value| {
-        let mounts = service.list("Spec.TaskTemplate.ContainerSpec.Mounts");
-        mounts.iter().any(|mount| mount.at("VolumeOptions.Labels").get(ANONYMOUS_LABEL).is_some())
+    let is_deployed = |service: &Service| request.services.contains_key(project::key(service));
+    let has_anonymous = |service: &Service| {
+        let mut options = service.spec.task_template.mounts().iter().flat_map(|mount| &mount.volume_options);
+        options.any(|it| it.labels.contains_key(ANONYMOUS_LABEL))
     };
     let services = project::services(name, context).await?;
-    let (mut chosen, mut others): (Vec<Value>, Vec<Value>) =
+    let (mut chosen, mut others): (Vec<_>, Vec<_>) =
         services.into_iter().partition(|service| is_deployed(service) && has_anonymous(service));
     while let Some(index) =
         others.iter().position(|other| chosen.iter().any(|owner| has_volumes_from(other, owner)))
     {
         let other = others.swap_remove(index);
-        if !is_deployed(&other)
-            && !request.remove_first.iter().any(|orphan| orphan == other.text("Spec.Name"))
-        {
+        if !is_deployed(&other) && !request.remove_first.contains(&other.spec.name) {
             return Err(Error::invalid(format!(
                 "cannot renew the anonymous volumes of {name} because service {} also mounts those volumes \
                  through volumes_from. Either add that service to this command, or remove that service \
@@ -202,9 +199,14 @@ pub(crate) async fn remove_anonymous_volumes(
     run(name, options, &context.quiet(true)).await
 }
 
-fn has_volumes_from(service: &Value, owner: &Value) -> bool {
-    let sources = service.list("Spec.TaskTemplate.ContainerSpec.GantryHostConfig.VolumesFrom").iter();
-    let mut services =
-        sources.filter_map(|source| source.as_str()?.strip_prefix("service:")?.split(':').next());
-    services.any(|name| name == owner.text("Spec.Name"))
+fn has_volumes_from(service: &Service, owner: &Service) -> bool {
+    let sources = service
+        .spec
+        .task_template
+        .container_spec
+        .iter()
+        .flat_map(|it| &it.host)
+        .flat_map(|it| &it.volumes_from);
+    let mut services = sources.filter_map(|source| source.strip_prefix("service:")?.split(':').next());
+    services.any(|name| name == owner.spec.name)
 }

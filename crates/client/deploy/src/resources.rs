@@ -1,13 +1,13 @@
 //! Checks a project's external objects, and finds its orphaned services.
 
 use super::{project, removal};
-use crate::client::segment;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use gantry_compose::Project;
 use gantry_compose::application::{is_generated, service_name};
-use serde_json::Value;
+use gantry_endpoints::docker::{InspectConfig, InspectNetwork, InspectSecret, InspectVolume, ListNodes};
+use gantry_model::node::NodeState;
+use gantry_model::service::Service;
 use std::collections::BTreeSet;
 
 /// Checks that all resources declared as external exist.
@@ -21,14 +21,21 @@ pub async fn check_external(project: &Project, context: &Context) -> Result<()> 
     let volumes = project.volumes.iter().filter(|(_, volume)| volume.external);
     let volumes = volumes.map(|(key, volume)| ("volumes", key, &volume.name));
     let check = async |(kind, key, name): (&str, &String, &String)| {
-        let path = format!("/{kind}/{}", segment(name));
-        if kind == "volumes" && is_elsewhere(&path, context).await {
-            return Ok(());
-        }
-        let exists = match context.client.get::<Value>(path).await {
-            // Inspect also matches ID prefixes, so require an exact match. As in `docker stack deploy`, only
-            // a network may be referenced by its full ID (`Id`).
-            Ok(found) => ["Name", "Spec.Name", "Id"].iter().any(|key| found.text(key) == name),
+        let (client, id) = (&context.client, name.clone());
+        // Inspect also matches ID prefixes, so require an exact match. As in `docker stack deploy`, only a
+        // network may be referenced by its full ID.
+        let found = match kind {
+            "networks" => client
+                .call(InspectNetwork { id, verbose: false })
+                .await
+                .map(|it| [it.name, it.id].contains(name)),
+            "secrets" => client.call(InspectSecret { id }).await.map(|it| it.spec.name == *name),
+            "configs" => client.call(InspectConfig { id }).await.map(|it| it.spec.name == *name),
+            _ if is_elsewhere(name, context).await => Ok(true),
+            _ => client.call(InspectVolume { name: id }).await.map(|it| it.name == *name),
+        };
+        let exists = match found {
+            Ok(exists) => exists,
             Err(error) if error.is_not_found() => false,
             Err(error) => return Err(error),
         };
@@ -46,11 +53,11 @@ pub async fn check_external(project: &Project, context: &Context) -> Result<()> 
 }
 
 /// Returns whether a volume exists on any ready node. `path` is the API path for inspecting the volume.
-async fn is_elsewhere(path: &str, context: &Context) -> bool {
-    let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
-    let ready = nodes.list("").iter().filter(|node| node.text("Status.State") == "ready");
-    for node in ready {
-        if context.on_node(node.text("ID")).client.get::<Value>(path).await.is_ok() {
+async fn is_elsewhere(volume: &str, context: &Context) -> bool {
+    let nodes = context.client.call(ListNodes::default()).await.unwrap_or_default();
+    for node in nodes.iter().filter(|node| node.status.state == NodeState::Ready) {
+        if context.on_node(node.id.as_str()).client.call(InspectVolume { name: volume.into() }).await.is_ok()
+        {
             return true;
         }
     }
@@ -62,12 +69,12 @@ async fn is_elsewhere(path: &str, context: &Context) -> bool {
 ///
 /// If `remove` or `COMPOSE_REMOVE_ORPHANS` is set, returns all orphaned services. Otherwise, warns
 /// about them and returns an empty list. Setting `COMPOSE_IGNORE_ORPHANS` suppresses the warning.
-pub fn lost(project: &Project, services: &[Value], remove: bool, context: &Context) -> Vec<String> {
+pub fn lost(project: &Project, services: &[Service], remove: bool, context: &Context) -> Vec<String> {
     let named = |name: &String| service_name(&project.name, name);
     let known: BTreeSet<String> = project.services.keys().chain(project.disabled.keys()).map(named).collect();
-    let lost = services.iter().filter(|service| !known.contains(service.text("Spec.Name")));
+    let lost = services.iter().filter(|service| !known.contains(&service.spec.name));
     if remove || is_on(project, "COMPOSE_REMOVE_ORPHANS") {
-        return lost.map(|service| service.text("Spec.Name").to_owned()).collect();
+        return lost.map(|service| service.spec.name.clone()).collect();
     }
     let names: Vec<&str> = lost.map(project::key).collect();
     if !names.is_empty() && !is_on(project, IGNORE_ORPHANS) {
@@ -81,11 +88,11 @@ pub fn lost(project: &Project, services: &[Value], remove: bool, context: &Conte
 }
 
 /// Returns the names of the services that are not orphans, even if a deployment leaves them out.
-pub fn others(project: &Project, deployed: &[Value]) -> BTreeSet<String> {
+pub fn others(project: &Project, deployed: &[Service]) -> BTreeSet<String> {
     let defined = project.services.keys().chain(project.disabled.keys());
     // With this variable, several sets of files make up one project.
     let ignored = deployed.iter().filter(|_| is_on(project, IGNORE_ORPHANS));
-    let ignored = ignored.map(|service| service.text("Spec.Name").to_owned());
+    let ignored = ignored.map(|service| service.spec.name.clone());
     defined.map(|key| service_name(&project.name, key)).chain(ignored).collect()
 }
 
@@ -100,7 +107,7 @@ fn is_on(project: &Project, variable: &str) -> bool {
 pub async fn remove_orphans(project: &Project, context: &Context) -> Result<()> {
     let services = project::services(&project.name, context).await?;
     let names = lost(project, &services, true, context);
-    let orphans = services.iter().filter(|it| names.iter().any(|name| name == it.text("Spec.Name")));
+    let orphans = services.iter().filter(|it| names.contains(&it.spec.name));
     let services: Vec<String> = orphans.map(|it| project::key(it).to_owned()).collect();
     if services.is_empty() {
         return Ok(());

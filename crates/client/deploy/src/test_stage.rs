@@ -1,12 +1,12 @@
 //! Runs a project's tests by building the stage `test` of its Dockerfiles.
 
 use super::images;
-use crate::client::{Call, image_path};
 use crate::context::Context;
 use crate::error::Result;
 use gantry_client::build::{self, BuildOutcome, Options};
 use gantry_compose::Project;
 use gantry_compose::model::Build;
+use gantry_endpoints::docker::RemoveImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -31,7 +31,7 @@ pub async fn run(project: &Project, log: &mut String, context: &Context) -> Resu
     let tested = test(&renamed, &bases, log, context).await;
     for image in bases.values() {
         // It may not have been built, and the next run replaces it.
-        drop(context.client.execute(Call::delete(format!("/images/{}", image_path(image)))).await);
+        drop(context.client.call(RemoveImage { name: image.clone(), ..Default::default() }).await);
     }
     tested
 }

@@ -7,21 +7,19 @@ use super::create::without_containers;
 use super::deployment::{Deployments, IfRunning, omit_large_contents};
 use super::images::{self, ImageOptions};
 use super::labels::{dependencies, mark, mark_network};
-use super::project::{self, key, read_spec};
+use super::project::{self, key};
 use super::{compose_file, grace_period, load, models, preview, provider, removal, resources, source};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::event::{Operation, Status};
-use crate::json::JsonPath;
 use crate::releases;
 use gantry_compose::Project;
 use gantry_compose::application::{Application, Facts, application};
 use gantry_model::secret::DataSpec;
-use gantry_model::service::ServiceSpec;
+use gantry_model::service::{Service, ServiceSpec};
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{Component, Recreate, SecretKey, give_containers, is_derived_name};
 use gantry_resources::release::{ComposeFile, ReleaseFiles};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -308,7 +306,7 @@ async fn gather_facts(
         project::check_free(&project.name, context)
     )?;
     facts.mounted = images::find_mounted(project, options, context).await?;
-    if info.text("Swarm.LocalNodeState") == "inactive" {
+    if info.swarm.is_inactive() {
         project::ensure_cluster(context).await?;
     }
     Ok(facts)
@@ -407,7 +405,7 @@ impl Options {
         &self,
         project: &Project,
         facts: &Facts,
-        existing: &[Value],
+        existing: &[Service],
         removed: &[String],
         context: &Context,
     ) -> Result<(Application, DeployRequest)> {
@@ -470,7 +468,7 @@ impl Options {
     fn keep_existing(
         &self,
         specs: &mut BTreeMap<String, ServiceSpec>,
-        existing: &[Value],
+        existing: &[Service],
         context: &Context,
     ) {
         for stored in existing
@@ -480,11 +478,11 @@ impl Options {
         {
             if self.no_start {
                 specs.remove(key(stored));
-            } else if let (Some(spec), Ok(mut old)) = (specs.get_mut(key(stored)), read_spec(stored)) {
+            } else if let Some(spec) = specs.get_mut(key(stored)) {
+                let mut old = stored.spec.clone();
                 // Start a stopped service with its existing spec.
                 if old.is_stopped() && !spec.is_stopped() {
-                    let previous = serde_json::from_value(stored.at("PreviousSpec").clone()).ok();
-                    give_containers(&mut old, previous.as_ref());
+                    give_containers(&mut old, stored.previous_spec.as_deref());
                 }
                 *spec = old;
             }

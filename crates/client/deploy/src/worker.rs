@@ -5,7 +5,6 @@ use crate::context::Context;
 use crate::deployment::IfRunning;
 use crate::error::{Error, Result};
 use crate::event::{Event, Frontend};
-use crate::json::JsonPath;
 use crate::{addon, catalog, from_source, lifecycle, releases, removal, up};
 use gantry_client::build_progress::{self, BuildProgress, FAILURE_TAIL_LINES, Update};
 use gantry_client::host::Host;
@@ -105,7 +104,8 @@ impl Frontend for JsonLines {
             Event::Output(text) | Event::Notice(text) => format!("{text}\n"),
             Event::Status { name, message, .. } => format!("{name}: {message}\n"),
             Event::Pull { update, is_quiet: false, .. } => {
-                let (id, status) = (update.text("id"), update.text("status"));
+                let (id, status) =
+                    (update.id.as_deref().unwrap_or_default(), update.status.as_deref().unwrap_or_default());
                 match self.layers.lock().insert(id.to_owned(), status.to_owned()) {
                     Some(previous) if previous == status => return,
                     _ if id.is_empty() => format!("{status}\n"),

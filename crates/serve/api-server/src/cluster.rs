@@ -3,6 +3,7 @@
 
 use crate::daemon::Daemon;
 use gantry_api::network::{PeerInfo, ServiceInfo, ServiceTask};
+use gantry_api::swarm::{RemoteManager, SwarmInfo};
 use gantry_auth::Principal;
 use gantry_auth::resource::Resource;
 use gantry_cluster::LocalInfo;
@@ -15,18 +16,12 @@ use std::collections::BTreeMap;
 
 impl Daemon {
     /// Returns the `Swarm` section of `/info`.
-    pub fn swarm_section(&self) -> serde_json::Value {
+    pub fn swarm_section(&self) -> SwarmInfo {
         let info = self.cluster.info();
+        let (alone, feature_version) = (info.alone, info.cluster.as_ref().map(|it| it.feature_version));
         // A standalone node reports itself as not in a swarm, so that Docker clients can still initialize or
         // join one.
-        let mut shown = if info.alone { section(&LocalInfo::default()) } else { section(&info) };
-        if info.alone {
-            shown["GantryAlone"] = true.into();
-        }
-        if let Some(cluster) = &info.cluster {
-            shown["GantryFeatureVersion"] = cluster.feature_version.into();
-        }
-        shown
+        SwarmInfo { alone, feature_version, ..section(if alone { LocalInfo::default() } else { info }) }
     }
 
     /// Returns whether this node has access to the cluster state.
@@ -122,22 +117,23 @@ fn service_task(task: &Task, network: &NetworkId) -> ServiceTask {
 }
 
 /// Converts `info` to the Docker API's `swarm.Info`.
-fn section(info: &LocalInfo) -> serde_json::Value {
-    let managers = (!info.remote_managers.is_empty()).then_some(&info.remote_managers);
-    let mut section = serde_json::json!({
-        "NodeID": info.node_id,
-        "NodeAddr": info.node_addr,
-        "LocalNodeState": info.local_node_state.as_str(),
-        "ControlAvailable": info.control_available,
-        "Error": info.error,
-        "RemoteManagers": managers,
-    });
-    if let (Some(map), Some(cluster)) = (section.as_object_mut(), &info.cluster) {
-        map.insert("Nodes".to_owned(), info.nodes.into());
-        map.insert("Managers".to_owned(), info.managers.into());
-        map.insert("Cluster".to_owned(), serde_json::to_value(cluster).unwrap_or_default());
+fn section(info: LocalInfo) -> SwarmInfo {
+    let managers = info
+        .remote_managers
+        .iter()
+        .map(|it| RemoteManager { node_id: it.node_id.to_string(), addr: it.addr.clone() });
+    SwarmInfo {
+        node_id: info.node_id.to_string(),
+        remote_managers: (!info.remote_managers.is_empty()).then(|| managers.collect()),
+        node_addr: info.node_addr,
+        local_node_state: info.local_node_state.as_str().to_owned(),
+        control_available: info.control_available,
+        error: info.error,
+        nodes: info.cluster.is_some().then_some(info.nodes),
+        managers: info.cluster.is_some().then_some(info.managers),
+        cluster: info.cluster,
+        ..SwarmInfo::default()
     }
-    section
 }
 
 #[cfg(test)]
@@ -146,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_node_outside_any_cluster_says_so() {
-        let value = section(&LocalInfo::default());
+        let value = serde_json::json!(section(LocalInfo::default()));
         assert_eq!(value["LocalNodeState"], "inactive");
         assert!(value["RemoteManagers"].is_null());
         assert!(value.get("Cluster").is_none());

@@ -64,12 +64,13 @@ mod volumes;
 pub use services::image_updates::ImageUpdateController;
 
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get};
+use crate::routing::Routes;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, MatchedPath, Request};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use gantry_auth::guard;
+use gantry_endpoints::docker;
 use gantry_endpoints::openapi::GetOpenApi;
 use gantry_http_server::{ApiError, Reply};
 use gantry_planner::kinds::KINDS;
@@ -130,7 +131,7 @@ fn cluster_routes() -> Routes {
         .merge(configs::routes())
         .merge(networks::routes())
         .merge(volumes::routes())
-        .route("/metrics", get(metrics))
+        .raw_endpoint::<docker::Metrics, _>(metrics)
 }
 
 fn table() -> Routes {
@@ -161,7 +162,8 @@ fn table() -> Routes {
 /// Returns the OpenAPI document of the `/gantry` endpoints.
 pub fn openapi() -> Value {
     let kinds: Vec<_> = KINDS.iter().map(|kind| kind.schema).collect();
-    gantry_endpoints::openapi::document(&table().operations, &kinds, gantry_auth::endpoints::is_public)
+    let own = Vec::from_iter(table().operations.into_iter().filter(|it| !it.is_docker()));
+    gantry_endpoints::openapi::document(&own, &kinds, gantry_auth::endpoints::is_public)
 }
 
 async fn serve_openapi() -> Reply {
@@ -179,14 +181,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_route_has_a_required_permission() {
-        let Routes { docker_paths, operations, .. } = table();
-        let routed: BTreeSet<&str> = operations.iter().map(|it| it.path).chain(docker_paths).collect();
-        assert_eq!(routed, gantry_auth::endpoints::paths().collect());
-    }
-
-    #[test]
-    fn every_route_below_gantry_is_described() {
-        assert_eq!(table().docker_paths.into_iter().find(|path| path.starts_with("/gantry")), None);
+    fn every_declared_endpoint_has_a_handler() {
+        let route = |it: &gantry_endpoints::Operation| (it.route(), it.method);
+        let routed = BTreeSet::from_iter(table().operations.into_iter().map(route));
+        assert_eq!(routed, gantry_endpoints::operations().map(route).collect());
     }
 }

@@ -12,7 +12,6 @@ use axum::extract::Request;
 use axum::handler::Handler;
 use axum::middleware::Next;
 use axum::response::Response;
-use axum::routing::{MethodFilter, MethodRouter};
 use endpoint::EndpointHandler;
 use futures_util::future::BoxFuture;
 use gantry_endpoints::{Endpoint, Operation};
@@ -30,20 +29,12 @@ type State = Arc<Daemon>;
 #[derive(Default)]
 pub struct Routes {
     pub router: axum::Router<State>,
-    /// The Docker Engine API paths registered in this table.
-    pub docker_paths: Vec<&'static str>,
-    /// Gantry's own endpoints.
+    /// The endpoints that have a handler.
     pub operations: Vec<&'static Operation>,
 }
 
 impl Routes {
-    /// Registers handlers for a Docker Engine API path. See [`axum::Router::route`].
-    pub fn route(mut self, path: &'static str, methods: Methods) -> Self {
-        self.docker_paths.push(path);
-        Self { router: self.router.route(path, methods.0), ..self }
-    }
-
-    /// Adds a Gantry endpoint. The handler takes the request as its last argument and returns the response
+    /// Adds an endpoint. The handler takes the request as its last argument and returns the response
     /// value.
     pub fn endpoint<E: Endpoint, A>(self, handler: impl EndpointHandler<E, A>) -> Self {
         self.add(
@@ -52,7 +43,8 @@ impl Routes {
         )
     }
 
-    /// Adds an endpoint whose handler builds its own response, to stream the body or set the status code.
+    /// Adds an endpoint whose handler builds its own response, to stream the body or set the status code. Those
+    /// of Docker's API also read their own parameters, by Docker's rules.
     pub fn raw_endpoint<E: Endpoint, T>(self, handler: impl Handler<T, State>) -> Self {
         self.add(E::OPERATION, ErasedHandler::new(handler))
     }
@@ -61,7 +53,7 @@ impl Routes {
         let method = Method::from_bytes(operation.method.as_bytes()).ok().and_then(|it| it.try_into().ok());
         let methods = axum::routing::on(method.expect("endpoints have standard methods"), handler);
         self.operations.push(operation);
-        Self { router: self.router.route(operation.path, methods), ..self }
+        Self { router: self.router.route(operation.route(), methods), ..self }
     }
 
     /// Runs these handlers off the async threads. This is for handlers that read the
@@ -72,7 +64,6 @@ impl Routes {
 
     /// Adds all routes from `other`.
     pub fn merge(mut self, other: Self) -> Self {
-        self.docker_paths.extend(other.docker_paths);
         self.operations.extend(other.operations);
         Self { router: self.router.merge(other.router), ..self }
     }
@@ -90,47 +81,6 @@ async fn run_blocking(request: Request, next: Next) -> Response {
         gantry_task::block_in_place(|| response.as_mut().poll(context))
     })
     .await
-}
-
-/// The handlers of one path, by HTTP method.
-pub struct Methods(MethodRouter<State>);
-
-macro_rules! methods {
-    ($($name:ident $filter:ident),*) => {
-        impl Methods {$(
-            #[doc = concat!("Adds a handler for `", stringify!($filter), "`.")]
-            pub fn $name<T>(self, handler: impl Handler<T, State>) -> Self {
-                Self(self.0.on(MethodFilter::$filter, ErasedHandler::new(handler)))
-            }
-        )*}
-    };
-}
-
-methods!(get GET, head HEAD, post POST, put PUT, delete DELETE);
-
-/// Routes `GET` requests to the handler. It also serves `HEAD` requests unless a `HEAD` handler is set.
-pub fn get<T>(handler: impl Handler<T, State>) -> Methods {
-    Methods(MethodRouter::new()).get(handler)
-}
-
-/// Routes `POST` requests to the handler.
-pub fn post<T>(handler: impl Handler<T, State>) -> Methods {
-    Methods(MethodRouter::new()).post(handler)
-}
-
-/// Routes `PUT` requests to the handler.
-pub fn put<T>(handler: impl Handler<T, State>) -> Methods {
-    Methods(MethodRouter::new()).put(handler)
-}
-
-/// Routes `DELETE` requests to the handler.
-pub fn delete<T>(handler: impl Handler<T, State>) -> Methods {
-    Methods(MethodRouter::new()).delete(handler)
-}
-
-/// Routes requests with any method to the handler.
-pub fn any<T>(handler: impl Handler<T, State>) -> Methods {
-    Methods(axum::routing::any(ErasedHandler::new(handler)))
 }
 
 #[derive(Clone)]

@@ -2,12 +2,13 @@
 
 use crate::Authorizer;
 use crate::endpoints::{self, Requirement};
-use crate::resource::{PinnedId, ResourceParam};
+use crate::resource::{PinnedId, Resource};
 use crate::{AuditEvent, Principal, admission, credentials};
 use axum::body::HttpBody;
 use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use gantry_endpoints::permission::ResourceParam;
 use gantry_http_server::abortable::AbortHandle;
 use gantry_http_server::hijack::RawSlot;
 use gantry_http_server::peer::{Client, PeerProcess};
@@ -192,12 +193,13 @@ async fn require(
             if principal.permissions.are_roots() && !is_noted {
                 return Ok(false);
             }
-            let resource = match subject.find(authorizer, named, call.query.text("scope"), principal).await {
-                Ok(resource) => resource,
-                // Let the handler return Docker's error message.
-                Err(_) if principal.is_unlimited() => return Ok(is_noted),
-                Err(error) => return Err(error),
-            };
+            let resource =
+                match Resource::find(subject, authorizer, named, call.query.text("scope"), principal).await {
+                    Ok(resource) => resource,
+                    // Let the handler return Docker's error message.
+                    Err(_) if principal.is_unlimited() => return Ok(is_noted),
+                    Err(error) => return Err(error),
+                };
             principal.audit_event.is_about(verb.as_str(), resource.kind.as_str(), &resource.name);
             admission::resource(authorizer, principal, verb, &resource)?;
             if subject == ResourceParam::Exec {

@@ -4,6 +4,7 @@ use crate::Authorizer;
 use crate::Principal;
 use axum::extract::{FromRequestParts, RawPathParams};
 use gantry_compose::application::LABEL_PATH;
+use gantry_endpoints::permission::ResourceParam;
 use gantry_engine::{ContainerView, VolumeView};
 use gantry_http_server::ApiError;
 use gantry_model::network::Network;
@@ -20,23 +21,6 @@ use gantry_resources::channel::{self, Channel};
 use gantry_resources::silence::Silence;
 use gantry_resources::{Metadata, RawResource, from_value};
 use http::request::Parts;
-
-/// The type of resource that the first path parameter identifies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum ResourceParam {
-    Container,
-    /// An exec instance, authorized through its container.
-    Exec,
-    Volume,
-    Network,
-    Service,
-    /// A task, authorized through its service.
-    Task,
-    Job,
-    Secret,
-    Config,
-}
 
 /// The attributes of a resource that matter for authorization.
 #[derive(Debug, Clone)]
@@ -225,20 +209,7 @@ pub fn sees_service(principal: &Principal, spec: &ServiceSpec) -> bool {
     principal.is_unlimited() || principal.sees(kind_of_service(spec), &spec.name, &spec.labels)
 }
 
-impl ResourceParam {
-    /// Returns the default RBAC kind for this type of resource.
-    pub fn kind(self) -> Kind {
-        match self {
-            Self::Container | Self::Exec => Kind::Container,
-            Self::Volume => Kind::Volume,
-            Self::Network => Kind::Network,
-            Self::Service | Self::Task => Kind::Service,
-            Self::Job => Kind::Job,
-            Self::Secret => Kind::Secret,
-            Self::Config => Kind::Config,
-        }
-    }
-
+impl Resource {
     /// Resolves `reference` the same way as the handlers do. `scope` applies only to networks.
     ///
     /// # Errors
@@ -246,7 +217,7 @@ impl ResourceParam {
     /// Fails if the resource does not exist, the reference is ambiguous, or the cluster state is needed but
     /// unavailable.
     pub async fn find(
-        self,
+        subject: ResourceParam,
         authorizer: &Authorizer,
         reference: &str,
         scope: Option<&str>,
@@ -259,14 +230,16 @@ impl ResourceParam {
             _ => authorizer.node.cluster.state().await,
         };
         let refused = |error| ApiError::from(gantry_cluster::Error::from(error));
-        Ok(match self {
-            Self::Container => Resource::container(&authorizer.node.engine.containers.get(reference)?),
-            Self::Exec => {
+        Ok(match subject {
+            ResourceParam::Container => {
+                Resource::container(&authorizer.node.engine.containers.get(reference)?)
+            }
+            ResourceParam::Exec => {
                 let engine = &authorizer.node.engine;
                 let exec = engine.processes.get(&gantry_engine::Processes::parse_id(reference)?)?;
                 Resource::container(&engine.containers.get(exec.container.as_str())?)
             }
-            Self::Volume => match authorizer.node.engine.volumes.inspect(reference).await {
+            ResourceParam::Volume => match authorizer.node.engine.volumes.inspect(reference).await {
                 Ok(volume) => Resource::volume(&volume),
                 Err(error) => {
                     let state = authorizer.node.cluster.known_state();
@@ -275,12 +248,16 @@ impl ResourceParam {
                     Resource::new(Kind::Volume, name, name, labels)
                 }
             },
-            Self::Network => Resource::network(&crate::lookup::network(authorizer, reference, scope).await?),
-            Self::Service => {
+            ResourceParam::Network => {
+                Resource::network(&crate::lookup::network(authorizer, reference, scope).await?)
+            }
+            ResourceParam::Service => {
                 Resource::service(&*find::service(&*state().await?, reference).map_err(refused)?)
             }
-            Self::Job => Resource::service(&find::job(&*state().await?, reference).map_err(refused)?.0),
-            Self::Task => {
+            ResourceParam::Job => {
+                Resource::service(&find::job(&*state().await?, reference).map_err(refused)?.0)
+            }
+            ResourceParam::Task => {
                 let state = state().await?;
                 let task = find::task(&state, reference).map_err(refused)?;
                 let of_past = || Resource::new(Kind::Service, "", &task.service_name, &task.service_labels);
@@ -289,11 +266,11 @@ impl ResourceParam {
                     .map_or_else(of_past, |service| Resource::service(service));
                 Resource { id: task.id.to_string(), ..service }
             }
-            Self::Secret => {
+            ResourceParam::Secret => {
                 let secret = find::secret(&*state().await?, reference).map_err(refused)?;
                 Resource::data(Kind::Secret, secret.id.as_str(), &secret.spec)
             }
-            Self::Config => {
+            ResourceParam::Config => {
                 let config = find::config(&*state().await?, reference).map_err(refused)?;
                 Resource::data(Kind::Config, config.id.as_str(), &config.spec)
             }

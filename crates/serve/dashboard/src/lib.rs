@@ -41,8 +41,6 @@ mod signed_token;
 pub use access::Access;
 pub use api::ask;
 
-use gantry_auth::{AuditEvent, Source, credentials};
-
 use access::Session;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
@@ -51,6 +49,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, delete, get, post};
 use axum::serve::Listener;
 use axum::{Extension, Router};
+use gantry_auth::{AuditEvent, Source, credentials};
 use gantry_http_server::{ApiError, Reply};
 use gantry_registry::tls::TlsError;
 use gantry_registry::{Tls, Users};

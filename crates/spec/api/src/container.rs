@@ -452,6 +452,23 @@ pub struct ConnectBody {
     pub force: bool,
 }
 
+/// The body of a container update. A limit of zero is left unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, remote = "Self")]
+pub struct UpdateBody {
+    /// The limits.
+    #[serde(flatten, skip_deserializing)]
+    pub resources: gantry_model::container::Resources,
+    /// The new restart policy.
+    #[serde(rename = "RestartPolicy")]
+    pub restart_policy: Option<crate::config::RestartPolicy>,
+    /// The stop timeout in seconds. A negative value means that the container is never killed.
+    #[serde(rename = "GantryStopTimeout")]
+    pub stop_timeout: Option<i64>,
+}
+
+gantry_model::flatten_fields!(UpdateBody: resources);
+
 #[cfg(test)]
 mod tests {
     use super::*;

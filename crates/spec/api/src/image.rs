@@ -109,7 +109,7 @@ pub struct UnpackedSize {
 /// Response of `GET /images/{name}/json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct ImageInspect {
+pub struct ImageInspect<Config = serde_json::Value> {
     /// Image ID as `sha256:…`.
     pub id: String,
     /// Tag references as `name:tag`.
@@ -130,7 +130,7 @@ pub struct ImageInspect {
     /// Image author.
     pub author: String,
     /// The image's container configuration.
-    pub config: serde_json::Value,
+    pub config: Config,
     /// CPU architecture, such as `amd64`.
     pub architecture: String,
     /// Variant of the architecture.
@@ -158,6 +158,9 @@ pub struct ImageInspect {
     /// Per-platform manifests, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manifests: Option<Vec<ImageManifest>>,
+    /// The platforms of each index that lists the image, by digest. Only with `indexes=1`.
+    #[serde(rename = "GantryIndexes", skip_serializing_if = "Option::is_none")]
+    pub indexes: Option<BTreeMap<String, Vec<Platform>>>,
 }
 
 /// Layers of an image.
@@ -254,4 +257,19 @@ pub struct DistributionPlatform {
     /// Variant of the architecture.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub variant: String,
+}
+
+/// The parts of an image's configuration that clients read.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RunConfig {
+    /// The paths of anonymous volumes.
+    #[serde(deserialize_with = "nullable")]
+    pub volumes: BTreeMap<String, gantry_model::container::Empty>,
+    /// Ports such as `80/tcp`.
+    #[serde(deserialize_with = "nullable")]
+    pub exposed_ports: BTreeMap<String, gantry_model::container::Empty>,
+    /// The image's labels.
+    #[serde(deserialize_with = "nullable")]
+    pub labels: BTreeMap<String, String>,
 }

@@ -153,7 +153,7 @@ pub struct InfoResponse {
     /// Total memory in bytes.
     pub mem_total: i64,
     /// Generic resources. Always null.
-    pub generic_resources: Option<Vec<serde_json::Value>>,
+    pub generic_resources: Option<Vec<gantry_model::service::GenericResource>>,
     /// Data root directory.
     pub docker_root_dir: String,
     /// Proxy for HTTP requests.
@@ -179,7 +179,7 @@ pub struct InfoResponse {
     /// Name of the default OCI runtime.
     pub default_runtime: String,
     /// Cluster status (Docker API: `swarm.Info`, from `gantry_model`).
-    pub swarm: serde_json::Value,
+    pub swarm: crate::swarm::SwarmInfo,
     /// Always true, because containers keep running while the daemon is stopped.
     pub live_restore_enabled: bool,
     /// Default isolation technology. Always empty.
@@ -340,7 +340,7 @@ pub struct DiskUsage {
     /// Disk usage per volume.
     pub volumes: Option<Vec<VolumeInfo>>,
     /// Build cache records.
-    pub build_cache: Option<Vec<serde_json::Value>>,
+    pub build_cache: Option<Vec<BuildCacheRecord>>,
 }
 
 /// A device available to containers.
@@ -352,6 +352,43 @@ pub struct DeviceInfo {
     /// Fully qualified device name, such as `nvidia.com/gpu=0`.
     #[serde(rename = "ID")]
     pub id: String,
+}
+
+/// A part of the build cache.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BuildCacheRecord {
+    /// Its ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// BuildKit's record type.
+    pub r#type: String,
+    /// The step that made it.
+    pub description: String,
+    /// Whether a build is using it.
+    pub in_use: bool,
+    /// Whether an image has its data too.
+    pub shared: bool,
+    /// In bytes.
+    pub size: i64,
+    /// In RFC 3339 format.
+    pub created_at: String,
+    /// In RFC 3339 format.
+    pub last_used_at: String,
+    /// How often it was used.
+    pub usage_count: u64,
+    /// The IDs of the records that it builds on.
+    pub parents: Option<Vec<String>>,
+}
+
+/// The response of `POST /build/prune`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CachesPruned {
+    /// The IDs of the removed records.
+    pub caches_deleted: Option<Vec<String>>,
+    /// In bytes.
+    pub space_reclaimed: u64,
 }
 
 #[cfg(test)]

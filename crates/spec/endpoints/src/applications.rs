@@ -19,20 +19,20 @@ endpoints! {
     InspectApplication: GET "/gantry/applications/{name}" {
         /// The name of the application.
         name: String,
-    } -> 200 Json<ApplicationStatus>;
+    } -> 200 Json<ApplicationStatus>, requires Any(Read, Service);
 
     /// Returns the salt used to name an application's secrets. Each secret's name includes a salted hash of
     /// the secret's content. If the application has never been deployed, the salt is empty.
     GetSecretKey: GET "/gantry/applications/{name}/secret-key" {
         /// The name of the application.
         name: String,
-    } -> 200 Json<SecretKey>;
+    } -> 200 Json<SecretKey>, requires Any(Read, Service);
 
     /// Lists the releases of an application that have a snapshot of their data, oldest first.
     ListReleaseData: GET "/gantry/applications/{name}/snapshots" {
         /// The name of the application.
         name: String,
-    } -> 200 Json<Vec<ReleaseData>>;
+    } -> 200 Json<Vec<ReleaseData>>, requires Any(Read, Service);
 
     /// Returns the Compose file and the build log of a release. Requires the permission to update the
     /// application.
@@ -41,83 +41,85 @@ endpoints! {
         name: String,
         /// The number of the release.
         number: String,
-    } -> 200 Json<ReleaseFiles>;
+    } -> 200 Json<ReleaseFiles>, requires Any(Read, Service);
 
     /// Promotes a service's blue-green or canary update, so that the new version replaces the old one. Fails
     /// unless the update awaits promotion and all of its new tasks are running.
     PromoteService: POST "/gantry/services/{id}/promote" {
         /// The name or ID of the service.
         id: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires On(Update, Service);
 
     /// Aborts a service's blue-green or canary update. Stops the new version and restores the old spec.
     AbortServiceUpdate: POST "/gantry/services/{id}/abort" {
         /// The name or ID of the service.
         id: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires On(Update, Service);
 
+    // Read-only. The handler checks the permissions that each real write would need.
     /// Performs a dry run of a deployment, including a check that the nodes could run the new tasks. Returns
     /// the changes that the deployment would make, or the reason that it would be rejected.
     CheckDeployment: POST "/gantry/applications/{name}/check" {
         /// The name of the application.
         name: String,
-    } body(DeployRequest) -> 200 Json<DeployResponse>;
+    } body(DeployRequest) -> 200 Json<DeployResponse>, requires Any(Read, Service);
 
     /// Checks a deployment like the dry run, and starts it asynchronously. A refused deployment creates
     /// nothing. Progress is reported in the application's status.
     SubmitDeployment: POST "/gantry/applications/{name}/deploy" {
         /// The name of the application.
         name: String,
-    } body(DeployRequest) -> 202 Json<DeployResponse>;
+    } body(DeployRequest) -> 202 Json<DeployResponse>, requires Any(Operate, Service);
 
     /// Deploys an earlier release as a new one, and cancels a running deployment. Blue-green and canary
     /// services get a rolling update, which needs no promotion.
     RollBackApplication: POST "/gantry/applications/{name}/rollback" {
         /// The name of the application.
         name: String,
-    } body(RollbackRequest) -> 202 Json<DeployResponse>;
+    } body(RollbackRequest) -> 202 Json<DeployResponse>, requires Any(Read, Service);
 
     /// Deploys a release's specs again, with new digests for its images.
     RedeployApplication: POST "/gantry/applications/{name}/redeploy" {
         /// The name of the application.
         name: String,
-    } body(RedeployRequest) -> 202 Json<DeployResponse>;
+    } body(RedeployRequest) -> 202 Json<DeployResponse>, requires Any(Operate, Service);
 
     /// Starts a deployment that stops services. Stopping all of them cancels a running deployment.
     StopApplication: POST "/gantry/applications/{name}/stop" {
         /// The name of the application.
         name: String,
-    } body(LifecycleRequest) -> 202 Json<DeployResponse>;
+    } body(LifecycleRequest) -> 202 Json<DeployResponse>, requires Any(Operate, Service);
 
     /// Starts a deployment that starts stopped services in dependency order.
     StartApplication: POST "/gantry/applications/{name}/start" {
         /// The name of the application.
         name: String,
-    } body(LifecycleRequest) -> 202 Json<DeployResponse>;
+    } body(LifecycleRequest) -> 202 Json<DeployResponse>, requires Any(Operate, Service);
 
     /// Starts a deployment that restarts the containers of services.
     RestartApplication: POST "/gantry/applications/{name}/restart" {
         /// The name of the application.
         name: String,
-    } body(LifecycleRequest) -> 202 Json<DeployResponse>;
+    } body(LifecycleRequest) -> 202 Json<DeployResponse>, requires Any(Operate, Service);
 
+    // These have dry runs. The handlers check the permissions for each write.
     /// Deletes an application or some of its services, and starts to remove what they leave behind.
     RemoveApplication: POST "/gantry/applications/{name}/down" {
         /// The name of the application.
         name: String,
-    } body(RemovalRequest) -> 202 Json<RemovalProgress>;
+    } body(RemovalRequest) -> 202 Json<RemovalProgress>, requires Any(Read, Service);
 
     /// Returns the progress of a removal. A finished removal is kept for a minute.
     InspectRemoval: GET "/gantry/removals/{name}" {
         /// The name of the removal.
         name: String,
-    } -> 200 Json<RemovalProgress>;
+    } -> 200 Json<RemovalProgress>, requires Any(Read, Service);
 
     /// Cancels the running deployment, if there is one.
     CancelDeployment: POST "/gantry/applications/{name}/cancel" {
         /// The name of the application.
         name: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires Any(Operate, Service);
 
     /// Gives an application to another team, with its services, releases, networks, secrets, configs,
     /// volumes, images and backups. Fails if a service would then use something that its team may not.
@@ -126,20 +128,20 @@ endpoints! {
         name: String,
         /// The team that gets it.
         team: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires Everything;
 
     /// Creates a standalone container from a service spec, as for `compose run`. If the service's data is on
     /// another node, the container is created on that node.
     CreateOneOffContainer: POST "/gantry/services/containers" {
         /// The name of the container.
         name: Option<String>,
-    } body(OneOffContainer) -> 201 Json<OneOffCreated>;
+    } body(OneOffContainer) -> 201 Json<OneOffCreated>, requires Any(Create, Container);
 
     /// Waits until published ports and DNS names route to the currently running tasks.
-    WaitUntilSettled: POST "/gantry/settled" {} -> 204 Empty;
+    WaitUntilSettled: POST "/gantry/settled" {} -> 204 Empty, requires Any(Read, Service);
 
     /// Lists the routes of the HTTP ingress.
-    ListRoutes: GET "/gantry/hosts" {} -> 200 Json<Vec<IngressRoute>>;
+    ListRoutes: GET "/gantry/hosts" {} -> 200 Json<Vec<IngressRoute>>, requires Nothing;
 
     /// Live-migrates a running task to another node and waits until it resumes.
     MoveTask: POST "/gantry/tasks/{id}/move" {
@@ -149,7 +151,7 @@ endpoints! {
         node: String,
         /// Maximum time for which the task may be frozen, such as `1m`.
         timeout: String,
-    } -> 200 Json<LiveMigrationResult>;
+    } -> 200 Json<LiveMigrationResult>, requires On(Operate, Task);
 }
 
 /// A container that is derived from a service.

@@ -13,7 +13,7 @@ pub trait Content {
 }
 
 /// A body that is read and written as a whole, not as a stream.
-pub trait Buffered: Content {
+pub trait Buffered {
     /// The decoded body type.
     type Value;
     /// Whether the body is absent.
@@ -29,7 +29,7 @@ impl<T: JsonSchema> Content for Json<T> {
     }
 }
 
-impl<T: JsonSchema> Buffered for Json<T> {
+impl<T> Buffered for Json<T> {
     type Value = T;
 }
 

@@ -1,6 +1,7 @@
 //! The [`Endpoint`] trait, and the macro that declares endpoints.
 
-use crate::content::{Buffered, Content, Describe};
+use crate::content::{Buffered, Describe};
+use crate::permission::Requirement;
 use gantry_api::query::{Query, QueryError};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -8,12 +9,15 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 /// 2.3).
 pub const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
+/// Like [`SEGMENT`], for a `{*name}`, which is often an image reference.
+const SEGMENTS: &AsciiSet = &SEGMENT.remove(b'/').remove(b':').remove(b'@');
+
 /// A request to one endpoint.
 pub trait Endpoint: Sized {
     /// The JSON body of the request, or `()`.
     type Body;
     /// The body of a successful response.
-    type Response: Content;
+    type Response;
     /// The endpoint's static metadata, such as its method, path and parameters.
     const OPERATION: &'static Operation;
 
@@ -56,6 +60,10 @@ pub struct Operation {
     pub response: Describe,
     /// A second status code that the endpoint can return on success. Responses with this status have no body.
     pub empty_status: Option<u16>,
+    /// The keys that the response, or each item of a list, must have, though its type has defaults for them.
+    pub required_fields: &'static [&'static str],
+    /// The permission that a client needs.
+    pub requirement: Requirement,
 }
 
 /// The description of a parameter.
@@ -70,7 +78,18 @@ pub struct ParameterInfo {
 impl Operation {
     pub(crate) fn has_in_path(&self, parameter: &str) -> bool {
         let mut names = self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-        names.any(|name| name == parameter)
+        names.any(|name| name.trim_start_matches('*') == parameter)
+    }
+
+    /// Returns whether this is an endpoint of Docker's API, whose paths may begin with a version.
+    pub fn is_docker(&self) -> bool {
+        !self.path.starts_with("/gantry/")
+    }
+
+    /// Returns the pattern that the daemon routes by. It ends with a `{*name}`, if the path has one.
+    pub fn route(&self) -> &'static str {
+        const REST: &str = "{*name}";
+        self.path.find(REST).map_or(self.path, |start| &self.path[..start + REST.len()])
     }
 }
 
@@ -108,8 +127,9 @@ fn fill(operation: &Operation, values: Vec<Vec<String>>) -> (String, Vec<(&'stat
     let (mut path, mut query) = (operation.path.to_owned(), Vec::new());
     for (ParameterInfo { name, .. }, values) in operation.parameters.iter().zip(values) {
         if operation.has_in_path(name) {
-            let segment = utf8_percent_encode(&values.concat(), SEGMENT).to_string();
-            path = path.replace(&format!("{{{name}}}"), &segment);
+            for (placeholder, set) in [(format!("{{{name}}}"), SEGMENT), (format!("{{*{name}}}"), SEGMENTS)] {
+                path = path.replace(&placeholder, &utf8_percent_encode(&values.concat(), set).to_string());
+            }
         } else {
             query.extend(values.into_iter().map(|value| (*name, value)));
         }
@@ -126,22 +146,40 @@ fn fill(operation: &Operation, values: Vec<Vec<String>>) -> (String, Vec<(&'stat
 ///     id: String,
 ///     /// A parameter with a different wire name.
 ///     dry_run as "dryRun": bool,
-/// } body(JsonType) upload(Content) -> 201 Content, or 204;
+/// } body(JsonType) upload(Content) -> 201 Content ["RequiredKey"], or 204, requires Any(Read, Service);
 /// ```
 ///
-/// `body`, `upload` and `or` are optional.
+/// `body`, `upload`, the required keys and `or` are optional. After a leading `docker:`, the bodies get no
+/// schemas.
 macro_rules! endpoints {
-    ($(
-        $(#[doc = $docs:literal])+
+    (docker: $($rest:tt)*) => { endpoints!(@declare docker $($rest)*); };
+    (@first $first:ty, $($rest:ty,)*) => { $first };
+    (@some $value:expr) => { Some($value) };
+    (@some) => { None };
+    (@describe docker $content:ty) => { |_| { let _: Option<$content> = None; None } };
+    (@describe gantry $content:ty) => { <$content as $crate::content::Content>::describe };
+    (@requirement On $verb:ident $subject:ident) => {
+        $crate::permission::Requirement::On(::gantry_rbac::Verb::$verb, $crate::permission::ResourceParam::$subject)
+    };
+    (@requirement $scope:ident $($verb:ident $kind:ident)?) => {
+        $crate::permission::Requirement::$scope $((::gantry_rbac::Verb::$verb, ::gantry_rbac::Kind::$kind))?
+    };
+    (@declare $api:ident $(
+        $(#[doc = $docs:literal])*
         $name:ident: $method:ident $path:literal {
-            $($(#[doc = $field_docs:literal])+ $field:ident $(as $wire_name:literal)?: $type:ty,)*
-        } $(body($body:ty))? $(upload($upload:ty))? -> $status:literal $response:ty $(, or $empty_status:literal)?;
-    )*) => {$(
+            $($(#[doc = $field_docs:literal])* $field:ident $(as $wire_name:literal)?: $type:ty),* $(,)?
+        } $(body($body:ty))? $(upload($upload:ty))? -> $status:literal $response:ty $([$($key:literal),+])?,
+        $(or $empty_status:literal,)? requires $scope:ident $(($verb:ident, $subject:ident))?;
+    )*) => {
+        /// The endpoints of this module.
+        pub(crate) const OPERATIONS: &[&$crate::endpoint::Operation] =
+            &[$(<$name as $crate::endpoint::Endpoint>::OPERATION),*];
+        $(
         #[doc = concat!("`", stringify!($method), " ", $path, "`:")]
-        $(#[doc = $docs])+
+        $(#[doc = $docs])*
         #[derive(Clone, Default)]
         pub struct $name {
-            $($(#[doc = $field_docs])+ pub $field: $type,)*
+            $($(#[doc = $field_docs])* pub $field: $type,)*
             $(
                 /// The body of the request.
                 pub body: $body,
@@ -154,20 +192,22 @@ macro_rules! endpoints {
             const OPERATION: &'static $crate::endpoint::Operation = &$crate::endpoint::Operation {
                 id: stringify!($name),
                 module: module_path!(),
-                docs: concat!($($docs),+),
+                docs: concat!($($docs),*),
                 method: stringify!($method),
                 path: $path,
                 parameters: &[$($crate::endpoint::ParameterInfo {
                     name: [$($wire_name,)? stringify!($field)][0],
-                    docs: concat!($($field_docs),+),
+                    docs: concat!($($field_docs),*),
                     is_required: <$type as $crate::parameter::Parameter>::IS_REQUIRED,
                     schema: <$type as $crate::parameter::Parameter>::schema,
                 }),*],
-                body: endpoints!(@some $(<$crate::content::Json<$body> as $crate::content::Content>::describe)?),
-                upload: endpoints!(@some $(<$upload as $crate::content::Content>::describe)?),
+                body: endpoints!(@some $(endpoints!(@describe $api $crate::content::Json<$body>))?),
+                upload: endpoints!(@some $(endpoints!(@describe $api $upload))?),
                 status: $status,
-                response: <$response as $crate::content::Content>::describe,
+                response: endpoints!(@describe $api $response),
                 empty_status: endpoints!(@some $($empty_status)?),
+                required_fields: &[$($($key),+)?],
+                requirement: endpoints!(@requirement $scope $($verb $subject)?),
             };
 
             #[allow(unused_variables, reason = "not every endpoint has parameters and a body")]
@@ -193,9 +233,7 @@ macro_rules! endpoints {
             }
         }
     )*};
-    (@first $first:ty, $($rest:ty,)*) => { $first };
-    (@some $value:expr) => { Some($value) };
-    (@some) => { None };
+    ($($rest:tt)*) => { endpoints!(@declare gantry $($rest)*); };
 }
 
 #[cfg(test)]
@@ -218,6 +256,15 @@ mod tests {
         let received = JobRunLogs::from_request(&path, &query.collect(), ()).unwrap();
         assert_eq!((&received.id, &received.shard, received.follow), (&sent.id, &sent.shard, true));
         assert_eq!(received.into_request(), request);
+    }
+
+    #[test]
+    fn a_name_cannot_leave_its_place_in_the_path() {
+        let request =
+            crate::docker::InspectImage { name: "h:5/a@sha256:1?".into(), indexes: true }.into_request();
+        assert_eq!(request.target(), "/images/h:5/a@sha256:1%3F/json?indexes=1");
+        let request = crate::docker::KillContainer { id: "../a b".into(), signal: Some("a&b".into()) };
+        assert_eq!(request.into_request().target(), "/containers/..%2Fa%20b/kill?signal=a%26b");
     }
 
     #[test]

@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 pub const ALL: &str = "_all";
 
 endpoints! {
+    // Most clients get an empty list.
     /// Lists the faults.
     ListFaults: GET "/gantry/faults" {
         /// Filters by `label`, `name` and `state`.
         filters: Filters,
-    } -> 200 Json<Vec<Fault>>;
+    } -> 200 Json<Vec<Fault>>, requires Nothing;
 
     /// Creates a fault and starts it immediately.
     CreateFault: POST "/gantry/faults" {
@@ -24,34 +25,34 @@ endpoints! {
         check: bool,
         /// Replaces a finished fault with the same name.
         replace: bool,
-    } body(FaultSpec) -> 201 Json<CreatedFault>, or 204;
+    } body(FaultSpec) -> 201 Json<CreatedFault>, or 204, requires All(Create, Fault);
 
     /// Returns a fault.
     InspectFault: GET "/gantry/faults/{name}" {
         /// The name or ID of the fault.
         name: String,
-    } -> 200 Json<Fault>;
+    } -> 200 Json<Fault>, requires All(Read, Fault);
 
     /// Stops a fault and removes it along with its event log.
     RemoveFault: DELETE "/gantry/faults/{name}" {
         /// The name or ID of the fault.
         name: String,
-    } -> 200 Json<Outcome>;
+    } -> 200 Json<Outcome>, requires All(Delete, Fault);
 
     /// Stops a fault. This works on any node, even if no manager is reachable.
     StopFault: POST "/gantry/faults/{name}/stop" {
         /// The name or ID of the fault, or `_all`.
         name: String,
-    } -> 200 Json<Outcome>;
+    } -> 200 Json<Outcome>, requires All(Operate, Fault);
 
     /// Returns a fault's event log and its impact on requests and health.
     GetFaultReport: GET "/gantry/faults/{name}/report" {
         /// The name or ID of the fault.
         name: String,
-    } -> 200 Json<Report>;
+    } -> 200 Json<Report>, requires All(Read, Fault);
 
     /// Lists the containers and nodes currently affected by faults.
-    ListInjections: GET "/gantry/injections" {} -> 200 Json<ActiveInjections>;
+    ListInjections: GET "/gantry/injections" {} -> 200 Json<ActiveInjections>, requires All(Read, Fault);
 }
 
 /// The result of creating a fault.

@@ -10,13 +10,13 @@ endpoints! {
     ListJobs: GET "/gantry/jobs" {
         /// Filters by `id`, `label`, `name`, `state` and `trouble`.
         filters: Filters,
-    } -> 200 Json<Vec<Job>>;
+    } -> 200 Json<Vec<Job>>, requires Any(Read, Job);
 
     /// Returns a job with its service spec.
     InspectJob: GET "/gantry/jobs/{id}" {
         /// The name or ID of the job.
         id: String,
-    } -> 200 Json<Job>;
+    } -> 200 Json<Job>, requires On(Read, Job);
 
     /// Removes a job and its runs.
     RemoveJob: DELETE "/gantry/jobs/{id}" {
@@ -24,7 +24,7 @@ endpoints! {
         id: String,
         /// Removes the job even if other jobs depend on it.
         force: bool,
-    } -> 204 Empty;
+    } -> 204 Empty, requires On(Delete, Job);
 
     /// Starts a run, and returns the runs that were started.
     RunJob: POST "/gantry/jobs/{id}/run" {
@@ -36,7 +36,7 @@ endpoints! {
         run: Option<u64>,
         /// Runs the job without triggering its dependent jobs.
         alone: bool,
-    } -> 200 Json<Vec<Run>>;
+    } -> 200 Json<Vec<Run>>, requires On(Operate, Job);
 
     /// Stops unfinished runs and returns them.
     StopJob: POST "/gantry/jobs/{id}/stop" {
@@ -44,19 +44,19 @@ endpoints! {
         id: String,
         /// The number of the run to stop. Defaults to all unfinished runs.
         run: Option<u64>,
-    } -> 200 Json<Vec<Run>>;
+    } -> 200 Json<Vec<Run>>, requires On(Operate, Job);
 
     /// Pauses the schedule of a job.
     PauseJob: POST "/gantry/jobs/{id}/pause" {
         /// The name or ID of the job.
         id: String,
-    } -> 200 Json<Vec<Run>>;
+    } -> 200 Json<Vec<Run>>, requires On(Operate, Job);
 
     /// Resumes the schedule of a job.
     ResumeJob: POST "/gantry/jobs/{id}/resume" {
         /// The name or ID of the job.
         id: String,
-    } -> 200 Json<Vec<Run>>;
+    } -> 200 Json<Vec<Run>>, requires On(Operate, Job);
 
     /// Lists a job's upcoming scheduled times.
     NextJobTimes: GET "/gantry/jobs/{id}/next" {
@@ -67,7 +67,7 @@ endpoints! {
         /// The time after which scheduled times are listed. Defaults to the current time. Accepts an RFC 3339
         /// time, a Unix timestamp in seconds, or a duration, which is subtracted from the current time.
         from: Option<String>,
-    } -> 200 Json<Vec<UpcomingTime>>;
+    } -> 200 Json<Vec<UpcomingTime>>, requires On(Read, Job);
 
     /// Previews the upcoming times of a schedule without creating a job.
     PreviewSchedule: GET "/gantry/schedule" {
@@ -80,7 +80,7 @@ endpoints! {
         /// The time after which scheduled times are listed. Defaults to the current time. Accepts an RFC 3339
         /// time, a Unix timestamp in seconds, or a duration, which is subtracted from the current time.
         from: Option<String>,
-    } -> 200 Json<Vec<UpcomingTime>>;
+    } -> 200 Json<Vec<UpcomingTime>>, requires Nothing;
 
     /// Lists the runs of a job, newest first.
     ListJobRuns: GET "/gantry/jobs/{id}/runs" {
@@ -90,7 +90,7 @@ endpoints! {
         filters: Filters,
         /// The maximum number of runs.
         limit: Option<usize>,
-    } -> 200 Json<Vec<Run>>;
+    } -> 200 Json<Vec<Run>>, requires On(Read, Job);
 
     /// Returns a run.
     InspectJobRun: GET "/gantry/jobs/{id}/runs/{run}" {
@@ -98,7 +98,7 @@ endpoints! {
         id: String,
         /// The number of the run, or `last`.
         run: String,
-    } -> 200 Json<Run>;
+    } -> 200 Json<Run>, requires On(Read, Job);
 
     /// Lists all runs in a run's dependency graph.
     JobRunGraph: GET "/gantry/jobs/{id}/runs/{run}/graph" {
@@ -106,7 +106,7 @@ endpoints! {
         id: String,
         /// The number of the run, or `last`.
         run: String,
-    } -> 200 Json<Vec<Run>>;
+    } -> 200 Json<Vec<Run>>, requires On(Read, Job);
 
     /// Streams the logs of a run. At least one of `stdout` and `stderr` is required.
     JobRunLogs: GET "/gantry/jobs/{id}/runs/{run}/logs" {
@@ -136,5 +136,5 @@ endpoints! {
         since: Option<String>,
         /// Returns only logs up to this time. Accepts the same formats as `since`.
         until: Option<String>,
-    } -> 200 LogFrames;
+    } -> 200 LogFrames, requires On(Logs, Job);
 }

@@ -40,7 +40,7 @@ endpoints! {
         /// Ends the result after this many lines, with a warning. 0 means no limit. The default is 10,000
         /// with a pattern, and otherwise 0.
         limit: Option<usize>,
-    } -> 200 JsonLines<LogBatch>;
+    } -> 200 JsonLines<LogBatch>, requires Any(Logs, Service);
 }
 
 /// A part of the result of a search. An empty one shows that the search is still running.

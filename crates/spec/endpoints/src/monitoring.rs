@@ -13,13 +13,14 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 endpoints! {
+    // Without `system`, the handlers answer only for the workloads that the client may read.
     /// Lists this node's alerts. If this node is a manager, the list also includes cluster-wide alerts. If
     /// the daemon has not evaluated its alert rules yet, responds with 503.
-    ListAlerts: GET "/gantry/alerts" {} -> 200 Json<Vec<Alert>>;
+    ListAlerts: GET "/gantry/alerts" {} -> 200 Json<Vec<Alert>>, requires Nothing;
 
     /// Returns the overall health and active alerts. On a manager, the result covers the cluster and all
     /// nodes.
-    GetStatus: GET "/gantry/status" {} -> 200 Json<StatusReport>;
+    GetStatus: GET "/gantry/status" {} -> 200 Json<StatusReport>, requires Nothing;
 
     /// Lists the alerts, deployments, restarts, node losses and backups of the last 30 days that the client
     /// may see.
@@ -34,14 +35,14 @@ endpoints! {
         types as "type": Vec<String>,
         /// The number of events to return, which are the newest ones. The default is 1,000.
         limit: Option<usize>,
-    } -> 200 Json<Timeline>;
+    } -> 200 Json<Timeline>, requires Nothing;
 
     /// Sends a test message to a channel, and records the result in its status. Responds with 200 even if
     /// the delivery has failed.
     TestChannel: POST "/gantry/channels/{name}/test" {
         /// The name of the channel.
         name: String,
-    } -> 200 Json<Delivery>;
+    } -> 200 Json<Delivery>, requires Handler;
 
     /// Returns resource usage over time for a container, service or volume. If the request selects none of
     /// these, returns the usage of the whole node.
@@ -54,7 +55,7 @@ endpoints! {
         service: Option<String>,
         /// The name of a volume.
         volume: Option<String>,
-    } -> 200 Json<Charts>;
+    } -> 200 Json<Charts>, requires Nothing;
 
     /// Returns the requests over time of each route of this node's reverse proxy.
     ListRouteHistory: GET "/gantry/history/routes" {
@@ -62,14 +63,14 @@ endpoints! {
         span: Option<String>,
         /// The names of the services whose routes to return. By default, all routes are returned.
         service: Vec<String>,
-    } -> 200 Json<Vec<RouteHistory>>;
+    } -> 200 Json<Vec<RouteHistory>>, requires Nothing;
 
     /// Tests this node's networking with real traffic from temporary network namespaces, and reports the
     /// ports that the host's firewall blocks. Takes up to a few seconds.
-    DiagnoseNetwork: POST "/gantry/diagnostics/network" {} -> 200 Json<Vec<NetworkCheck>>;
+    DiagnoseNetwork: POST "/gantry/diagnostics/network" {} -> 200 Json<Vec<NetworkCheck>>, requires Everything;
 
     /// Lists container TCP connections on this node, including connections closed within the last minute.
-    ListConnections: GET "/gantry/connections" {} -> 200 Json<Vec<ContainerConnections>>;
+    ListConnections: GET "/gantry/connections" {} -> 200 Json<Vec<ContainerConnections>>, requires All(Read, System);
 }
 
 /// A part of the history.

@@ -17,30 +17,30 @@ endpoints! {
     PreviewGc: GET "/gantry/gc" {
         /// Selects every object that would be removed if the disk were full.
         all: bool,
-    } -> 200 Json<GcReport>;
+    } -> 200 Json<GcReport>, requires All(Read, System);
 
     /// Runs garbage collection now.
     RunGc: POST "/gantry/gc" {
         /// Selects every object that would be removed if the disk were full.
         all: bool,
-    } -> 200 Json<GcReport>;
+    } -> 200 Json<GcReport>, requires All(Delete, System);
 
     /// Returns the configuration of an OCI bundle for a container. `GET /containers/{id}/export` returns the
     /// bundle's root file system.
     InspectBundle: GET "/gantry/containers/{id}/bundle" {
         /// The ID or name of the container.
         id: String,
-    } -> 200 Json<OciBundle>;
+    } -> 200 Json<OciBundle>, requires On(Exec, Container);
 
     /// Lists the containers of the node's Kubernetes pods, newest first. The list is empty unless the caller
     /// has full access.
-    ListPodContainers: GET "/gantry/pods/containers" {} -> 200 Json<Vec<PodContainer>>;
+    ListPodContainers: GET "/gantry/pods/containers" {} -> 200 Json<Vec<PodContainer>>, requires Any(Read, Container);
 
     /// Lists the snapshots of a btrfs volume, oldest first.
     ListSnapshots: GET "/gantry/volumes/{name}/snapshots" {
         /// The name of the volume.
         name: String,
-    } -> 200 Json<Vec<VolumeSnapshot>>;
+    } -> 200 Json<Vec<VolumeSnapshot>>, requires On(Read, Volume);
 
     /// Takes a snapshot of a btrfs volume.
     CreateSnapshot: POST "/gantry/volumes/{name}/snapshots" {
@@ -48,7 +48,7 @@ endpoints! {
         name: String,
         /// The name of the snapshot. Defaults to the current time.
         snapshot: Option<String>,
-    } -> 201 Json<VolumeSnapshot>;
+    } -> 201 Json<VolumeSnapshot>, requires On(Use, Volume);
 
     /// Removes a snapshot.
     RemoveSnapshot: DELETE "/gantry/volumes/{name}/snapshots/{snapshot}" {
@@ -56,7 +56,7 @@ endpoints! {
         name: String,
         /// The name of the snapshot.
         snapshot: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires On(Delete, Volume);
 
     /// Reverts a volume that no running container uses to a snapshot. Returns a new snapshot with the
     /// replaced files.
@@ -65,7 +65,7 @@ endpoints! {
         name: String,
         /// The name of the snapshot.
         snapshot: String,
-    } -> 200 Json<VolumeSnapshot>;
+    } -> 200 Json<VolumeSnapshot>, requires On(Delete, Volume);
 
     /// Creates a copy-on-write clone of a btrfs volume on the same node.
     CloneVolume: POST "/gantry/volumes/{name}/clone" {
@@ -75,15 +75,16 @@ endpoints! {
         to: String,
         /// The snapshot to clone. Defaults to the volume's current files.
         snapshot: Option<String>,
-    } -> 201 Json<VolumeInfo>;
+    } -> 201 Json<VolumeInfo>, requires On(Use, Volume);
 
+    // A quota counts the size in a service's mount, not that of the volume.
     /// Grows a btrfs volume, which may be in use.
     ResizeVolume: POST "/gantry/volumes/{name}/resize" {
         /// The name of the volume.
         name: String,
         /// The new size, such as `20g`.
         size: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires Everything;
 
     /// Starts an exec instance and connects its stdio to a WebSocket. When the WebSocket closes, the exec
     /// instance's processes receive SIGHUP.
@@ -94,26 +95,26 @@ endpoints! {
         h: Option<u16>,
         /// The width of the terminal in columns.
         w: Option<u16>,
-    } -> 101 Empty;
+    } -> 101 Empty, requires On(Exec, Exec);
 
     /// Returns the state of the migration from Docker, or `null` if none has begun.
-    InspectMigration: GET "/gantry/migration" {} -> 200 Json<Option<Status>>;
+    InspectMigration: GET "/gantry/migration" {} -> 200 Json<Option<Status>>, requires All(Read, Swarm);
 
     /// Previews a migration from Docker.
-    PlanMigration: POST "/gantry/migration/plan" {} body(Request) -> 200 Json<Plan>;
+    PlanMigration: POST "/gantry/migration/plan" {} body(Request) -> 200 Json<Plan>, requires All(Update, Swarm);
 
     /// Migrates from Docker.
-    StartMigration: POST "/gantry/migration" {} body(Request) -> 200 JsonLines<JsonMessage>;
+    StartMigration: POST "/gantry/migration" {} body(Request) -> 200 JsonLines<JsonMessage>, requires All(Update, Swarm);
 
     /// Rolls back the migration, handing containers and volumes back to Docker.
     RevertMigration: POST "/gantry/migration/back" {
         /// Also removes containers and services that were created after the migration and depend on migrated
         /// objects.
         force: bool,
-    } -> 200 JsonLines<JsonMessage>;
+    } -> 200 JsonLines<JsonMessage>, requires All(Update, Swarm);
 
     /// Removes Docker's data. The migration cannot be reverted afterwards.
-    FinishMigration: POST "/gantry/migration/finish" {} -> 200 JsonLines<JsonMessage>;
+    FinishMigration: POST "/gantry/migration/finish" {} -> 200 JsonLines<JsonMessage>, requires All(Update, Swarm);
 }
 
 /// A container of a Kubernetes pod.

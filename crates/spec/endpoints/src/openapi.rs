@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 endpoints! {
     /// Returns this document.
-    GetOpenApi: GET "/gantry/openapi.json" {} -> 200 Json<Value>;
+    GetOpenApi: GET "/gantry/openapi.json" {} -> 200 Json<Value>, requires Nothing;
 }
 
 const SCHEMAS: &str = "#/components/schemas/";

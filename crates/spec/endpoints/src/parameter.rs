@@ -76,6 +76,21 @@ impl Parameter for bool {
     }
 }
 
+/// A flag whose default is not `false`.
+impl Parameter for Option<bool> {
+    fn read(query: &Query, name: &str) -> Result<Self, QueryError> {
+        query.text(name).map(|_| query.strict_flag(name)).transpose()
+    }
+
+    fn into_values(self) -> Vec<String> {
+        self.iter().map(|it| u8::from(*it).to_string()).collect()
+    }
+
+    fn schema() -> Value {
+        bool::schema()
+    }
+}
+
 macro_rules! numbers {
     ($($type:ty),*) => {$(
         impl Parameter for Option<$type> {

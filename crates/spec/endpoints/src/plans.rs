@@ -12,7 +12,7 @@ endpoints! {
     ListMembers: GET "/gantry/services/{id}/members" {
         /// The name or ID of the service.
         id: String,
-    } -> 200 Json<Vec<MemberView>>;
+    } -> 200 Json<Vec<MemberView>>, requires On(Read, Service);
 
     /// Starts the plan `replace`, which gives a member empty volumes and a new address.
     ReplaceMember: POST "/gantry/services/{id}/members/{member}/replace" {
@@ -22,16 +22,16 @@ endpoints! {
         member: String,
         /// The name or ID of the new node. By default, the member stays on its node if that is available.
         node: Option<String>,
-    } -> 204 Empty;
+    } -> 204 Empty, requires On(Update, Service);
 
     /// Lists the plans of all services.
-    ListPlans: GET "/gantry/plans" {} -> 200 Json<Vec<PlanView>>;
+    ListPlans: GET "/gantry/plans" {} -> 200 Json<Vec<PlanView>>, requires Any(Read, Service);
 
     /// Lists the plans of a service.
     ListServicePlans: GET "/gantry/services/{id}/plans" {
         /// The name or ID of the service.
         id: String,
-    } -> 200 Json<Vec<PlanView>>;
+    } -> 200 Json<Vec<PlanView>>, requires On(Read, Service);
 
     /// Starts or controls a plan.
     ControlPlan: POST "/gantry/services/{id}/plans/{name}/{command}" {
@@ -41,7 +41,7 @@ endpoints! {
         name: String,
         /// One of `start`, `pause`, `resume`, `retry`, `skip` and `cancel`.
         command: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires On(Operate, Service);
 
     /// Lists the backups of a service, oldest first.
     ListBackups: GET "/gantry/services/{id}/backups" {
@@ -51,18 +51,19 @@ endpoints! {
         from: Option<String>,
         /// The name of the destination. Defaults to the one that the cluster backs up to.
         destination: Option<String>,
-    } -> 200 Json<Vec<BackupView>>;
+    } -> 200 Json<Vec<BackupView>>, requires On(Read, Service);
 
     /// Lists the services that have data, with the state of their backups.
-    ListBackupCoverage: GET "/gantry/backups" {} -> 200 Json<Vec<BackupCoverage>>;
+    ListBackupCoverage: GET "/gantry/backups" {} -> 200 Json<Vec<BackupCoverage>>, requires Any(Read, Service);
 
     /// Confirms a service's current data. Paused backups continue with a new origin, and a backup that has
     /// shrunk counts as a normal one.
     ConfirmBackups: POST "/gantry/services/{id}/backups/confirm" {
         /// The name or ID of the service.
         id: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires On(Update, Service);
 
+    // The handler checks whose backup it is.
     /// Starts the plan `restore`, which replaces a service's data with a backup. Returns a part of that
     /// backup.
     RestoreBackup: POST "/gantry/services/{id}/restore" {
@@ -81,7 +82,7 @@ endpoints! {
         time: Option<String>,
         /// Whether to only choose the backup.
         dry_run: bool,
-    } -> 200 Json<BackupView>;
+    } -> 200 Json<BackupView>, requires On(Update, Service);
 
     /// Starts the plan `backup-verify`, which restores a backup into a temporary copy of its service. Returns
     /// a part of that backup.
@@ -92,16 +93,16 @@ endpoints! {
         backup: Option<String>,
         /// The backup's origin. Defaults to the current origin, or else to the only one.
         origin: Option<String>,
-    } -> 200 Json<BackupView>;
+    } -> 200 Json<BackupView>, requires On(Operate, Service);
 
     /// Opens the repository of the cluster state at a backup destination, and creates it unless the
     /// destination is read-only. Does not store the configuration.
-    InitBackups: POST "/gantry/backups/init" {} body(BackupConfig) -> 204 Empty;
+    InitBackups: POST "/gantry/backups/init" {} body(BackupConfig) -> 204 Empty, requires Everything;
 
     /// Recovers a lost cluster on a node that is in no cluster, and returns the plan. The managers carry it
     /// out, and record the progress in the resource `recovery`.
-    RecoverCluster: POST "/gantry/backups/recover" {} body(RecoverRequest) -> 200 Json<RecoveryStatus>;
+    RecoverCluster: POST "/gantry/backups/recover" {} body(RecoverRequest) -> 200 Json<RecoveryStatus>, requires Everything;
 
     /// Assigns new nodes to the old ones of a recovery, retries its failures, or confirms it.
-    UpdateRecovery: POST "/gantry/backups/recovery" {} body(RecoveryUpdate) -> 204 Empty;
+    UpdateRecovery: POST "/gantry/backups/recovery" {} body(RecoveryUpdate) -> 204 Empty, requires Everything;
 }

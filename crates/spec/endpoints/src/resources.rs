@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 endpoints! {
+    // Each kind of resource has its own RBAC kind.
     /// Lists the kinds of resources.
-    ListKinds: GET "/gantry/resources" {} -> 200 Json<Vec<KindInfo>>;
+    ListKinds: GET "/gantry/resources" {} -> 200 Json<Vec<KindInfo>>, requires Nothing;
 
     /// Lists resources of the given kind. Only resources that the client may read are included.
     ListResources: GET "/gantry/resources/{kind}" {
@@ -27,7 +28,7 @@ endpoints! {
         /// Streams the current resources and then every later change. Each line is a JSON object with the
         /// fields `Type` (`put` or `delete`) and `Resource`.
         watch: bool,
-    } -> 200 Json<Vec<RawResource>>;
+    } -> 200 Json<Vec<RawResource>>, requires Nothing;
 
     /// Returns a resource.
     InspectResource: GET "/gantry/resources/{kind}/{name}" {
@@ -35,7 +36,7 @@ endpoints! {
         kind: String,
         /// The resource name.
         name: String,
-    } -> 200 Json<RawResource>;
+    } -> 200 Json<RawResource>, requires Nothing;
 
     /// Creates or updates a resource. Responds with 201 if the resource was created, or with 204 if it was
     /// updated. If `Metadata.Version` is set and differs from the stored version, responds with 409.
@@ -46,7 +47,7 @@ endpoints! {
         name: String,
         /// If set, only checks that the resource can be written, and responds as the write would.
         dry_run as "dryRun": bool,
-    } body(RawResource) -> 201 Empty, or 204;
+    } body(RawResource) -> 201 Empty, or 204, requires Handler;
 
     /// Removes a resource that is not in use.
     RemoveResource: DELETE "/gantry/resources/{kind}/{name}" {
@@ -54,10 +55,10 @@ endpoints! {
         kind: String,
         /// The resource name.
         name: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires Handler;
 
     /// Lists the long operations that are running or blocked, and that the client may see.
-    ListOperations: GET "/gantry/operations" {} -> 200 Json<Vec<OperationStatus>>;
+    ListOperations: GET "/gantry/operations" {} -> 200 Json<Vec<OperationStatus>>, requires Nothing;
 
     /// Returns the status of a long operation, even after it has ended. With `watch=1`, streams its changes.
     InspectOperation: GET "/gantry/operations/{operation_type}/{name}" {
@@ -65,88 +66,88 @@ endpoints! {
         operation_type: String,
         /// The name of the operation.
         name: String,
-    } -> 200 Json<OperationStatus>;
+    } -> 200 Json<OperationStatus>, requires Nothing;
 
     /// Checks the shared middlewares of an ingress configuration, without storing it.
-    CheckIngressConfig: POST "/gantry/ingress/check" {} body(IngressConfig) -> 200 Json<IngressCheck>;
+    CheckIngressConfig: POST "/gantry/ingress/check" {} body(IngressConfig) -> 200 Json<IngressCheck>, requires All(Update, Setting);
 
     /// Lists the dashboard's hostnames, with the state of their certificates.
-    ListDashboardHosts: GET "/gantry/ingress/dashboard" {} -> 200 Json<Vec<DashboardHost>>;
+    ListDashboardHosts: GET "/gantry/ingress/dashboard" {} -> 200 Json<Vec<DashboardHost>>, requires Nothing;
 
     /// Lists the owners of services, with their usage and their quotas.
-    ListQuotas: GET "/gantry/quotas" {} -> 200 Json<Vec<QuotaStatus>>;
+    ListQuotas: GET "/gantry/quotas" {} -> 200 Json<Vec<QuotaStatus>>, requires Any(Read, Setting);
 
     /// Creates a quota.
-    CreateQuota: POST "/gantry/quotas" {} body(NamedSettings) -> 201 Empty;
+    CreateQuota: POST "/gantry/quotas" {} body(NamedSettings) -> 201 Empty, requires All(Create, Setting);
 
     /// Returns the usage and the quota of an owner.
     InspectQuota: GET "/gantry/quotas/{owner}" {
         /// The value of the label `gantry.team`.
         owner: String,
-    } -> 200 Json<QuotaStatus>;
+    } -> 200 Json<QuotaStatus>, requires Any(Read, Setting);
 
     /// Replaces the settings of a quota.
     UpdateQuota: PUT "/gantry/quotas/{owner}" {
         /// The value of the label `gantry.team`.
         owner: String,
-    } body(NamedSettings) -> 204 Empty;
+    } body(NamedSettings) -> 204 Empty, requires All(Update, Setting);
 
     /// Removes a quota.
     RemoveQuota: DELETE "/gantry/quotas/{owner}" {
         /// The value of the label `gantry.team`.
         owner: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires All(Delete, Setting);
 
     /// Lists the QoS classes, including the built-in ones.
-    ListQosClasses: GET "/gantry/classes" {} -> 200 Json<Vec<QosClassSpec>>;
+    ListQosClasses: GET "/gantry/classes" {} -> 200 Json<Vec<QosClassSpec>>, requires Any(Read, Setting);
 
     /// Creates a QoS class.
-    CreateQosClass: POST "/gantry/classes" {} body(NamedSettings) -> 201 Empty;
+    CreateQosClass: POST "/gantry/classes" {} body(NamedSettings) -> 201 Empty, requires All(Create, Setting);
 
     /// Returns a QoS class and the services that use it.
     InspectQosClass: GET "/gantry/classes/{name}" {
         /// The name of the class.
         name: String,
-    } -> 200 Json<QosClassSpec>;
+    } -> 200 Json<QosClassSpec>, requires Any(Read, Setting);
 
     /// Replaces the settings of a QoS class, and updates its services.
     UpdateQosClass: PUT "/gantry/classes/{name}" {
         /// The name of the class.
         name: String,
-    } body(NamedSettings) -> 200 Json<UpdatedServices>;
+    } body(NamedSettings) -> 200 Json<UpdatedServices>, requires All(Update, Setting);
 
     /// Removes a QoS class that no service uses.
     RemoveQosClass: DELETE "/gantry/classes/{name}" {
         /// The name of the class.
         name: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires All(Delete, Setting);
 
     /// Lists the maintenance windows with their nodes and next occurrences.
-    ListWindows: GET "/gantry/maintenance" {} -> 200 Json<Vec<WindowView>>;
+    ListWindows: GET "/gantry/maintenance" {} -> 200 Json<Vec<WindowView>>, requires Any(Read, Setting);
 
     /// Creates a maintenance window.
-    CreateWindow: POST "/gantry/maintenance" {} body(NamedSettings) -> 201 Empty;
+    CreateWindow: POST "/gantry/maintenance" {} body(NamedSettings) -> 201 Empty, requires All(Create, Setting);
 
     /// Returns a maintenance window.
     InspectWindow: GET "/gantry/maintenance/{name}" {
         /// The name of the window.
         name: String,
-    } -> 200 Json<WindowView>;
+    } -> 200 Json<WindowView>, requires Any(Read, Setting);
 
     /// Replaces the settings of a maintenance window.
     UpdateWindow: PUT "/gantry/maintenance/{name}" {
         /// The name of the window.
         name: String,
-    } body(NamedSettings) -> 204 Empty;
+    } body(NamedSettings) -> 204 Empty, requires All(Update, Setting);
 
     /// Removes a maintenance window. Its nodes become available immediately.
     RemoveWindow: DELETE "/gantry/maintenance/{name}" {
         /// The name of the window.
         name: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires All(Delete, Setting);
 
     /// Lists the volumes that are bound to nodes, with the services that use them.
-    ListBoundVolumes: GET "/gantry/volumes" {} -> 200 Json<Vec<BoundVolume>>;
+    ListBoundVolumes: GET "/gantry/volumes" {} -> 200 Json<Vec<BoundVolume>>, requires All(Read, System);
 }
 
 /// The problems in an ingress configuration.

@@ -7,37 +7,38 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 endpoints! {
+    // External schedulers can launch arbitrary tasks.
     /// Subscribes to resource offers and task status updates. If the scheduler already has a subscription on
     /// this manager, the new subscription replaces it.
     Subscribe: POST "/gantry/schedulers/{name}/subscribe" {
         /// The name of the scheduler.
         name: String,
-    } body(Subscription) -> 200 JsonLines<Event>;
+    } body(Subscription) -> 200 JsonLines<Event>, requires Everything;
 
     /// Accepts an offer: changes the reservations on its node, and launches tasks there.
     AcceptOffer: POST "/gantry/schedulers/{name}/accept" {
         /// The name of the scheduler.
         name: String,
-    } body(Acceptance) -> 201 Json<Launched>;
+    } body(Acceptance) -> 201 Json<Launched>, requires Everything;
 
     /// Declines offers.
     DeclineOffer: POST "/gantry/schedulers/{name}/decline" {
         /// The name of the scheduler.
         name: String,
-    } body(Refusal) -> 204 Empty;
+    } body(Refusal) -> 204 Empty, requires Everything;
 
     /// Lists the tasks that the scheduler has not acknowledged.
     ListSchedulerTasks: GET "/gantry/schedulers/{name}/tasks" {
         /// The name of the scheduler.
         name: String,
-    } -> 200 Json<Vec<Report>>;
+    } -> 200 Json<Vec<Report>>, requires Everything;
 
     /// Queues tasks without waiting for a resource offer. A full cluster sends no offers. By queuing tasks, a
     /// scheduler can still claim the share of the cluster that the tasks' owner is entitled to.
     QueueTasks: POST "/gantry/schedulers/{name}/tasks" {
         /// The name of the scheduler.
         name: String,
-    } body(QueuedTasks) -> 201 Json<Launched>;
+    } body(QueuedTasks) -> 201 Json<Launched>, requires Everything;
 
     /// Returns the state of a task.
     InspectSchedulerTask: GET "/gantry/schedulers/{name}/tasks/{task}" {
@@ -45,7 +46,7 @@ endpoints! {
         name: String,
         /// The name of the task.
         task: String,
-    } -> 200 Json<Report>;
+    } -> 200 Json<Report>, requires Everything;
 
     /// Acknowledges that a task has ended, which removes its record and its logs.
     AcknowledgeTask: DELETE "/gantry/schedulers/{name}/tasks/{task}" {
@@ -53,7 +54,7 @@ endpoints! {
         name: String,
         /// The name of the task.
         task: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires Everything;
 
     /// Stops a task.
     KillTask: POST "/gantry/schedulers/{name}/tasks/{task}/kill" {
@@ -61,7 +62,7 @@ endpoints! {
         name: String,
         /// The name of the task.
         task: String,
-    } -> 204 Empty;
+    } -> 204 Empty, requires Everything;
 }
 
 /// A scheduler's criteria for offers.

@@ -13,6 +13,7 @@ use gantry_deploy::addon::restore::{self, describe_period};
 use gantry_deploy::addon::{self, Update, template::TEMPLATES};
 use gantry_deploy::{containers, project, removal};
 use gantry_endpoints::addons::{ListAddons, RevealAddonUrl};
+use gantry_endpoints::docker::InspectSecret;
 use gantry_resources::addon::Addon as View;
 use gantry_resources::removal::VolumePolicy;
 use jiff::Timestamp;
@@ -255,7 +256,7 @@ async fn remove(name: &str, has_volumes: bool, force: bool, context: &Context) -
             if error.is_not_found() && has_volumes && project::services(name, context).await?.is_empty() =>
         {
             let url = gantry_resources::addon::secret_name(name, "url");
-            inspect::object(inspect::Kind::Secret, &url, false, context).await.map_err(|_| error)?;
+            context.client.call(InspectSecret { id: url }).await.map_err(|_| error)?;
         }
         found => drop(found?),
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use gantry_endpoints::cluster::UploadPackage;
+use gantry_endpoints::docker::ListNodes;
 use gantry_model::digest::Digest;
 use gantry_model::duration;
 use gantry_model::node::{Node, NodeState};
@@ -86,7 +87,7 @@ async fn start(
     let (name, last) = (action.name(), resource::get::<NodeRollout>(NAME, context).await?);
     let constraints =
         Constraints::parse(&selection.constraint).map_err(|error| Error::invalid(error.to_string()))?;
-    let mut nodes: Vec<Node> = context.client.get("/nodes").await?;
+    let mut nodes = context.client.call(ListNodes::default()).await?;
     nodes.retain(|node| constraints.met_by(node));
     match &last {
         Some((spec, status)) if status.state == OperationState::Running => {

@@ -3,12 +3,15 @@
 pub mod create;
 pub mod inspect;
 pub mod list;
-pub mod rm;
 
+use crate::client::parse_filters;
+use crate::command::each::call_each;
 use crate::command::inspect::KindArgs;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
+use gantry_api::swarm::DataObject;
+use gantry_endpoints::docker::{ListConfigs, ListSecrets, RemoveConfig, RemoveSecret};
 
 /// Subcommands of `gantry secret`.
 #[derive(Debug, Subcommand)]
@@ -22,7 +25,11 @@ pub enum Secret {
     Ls(super::settings::FilteredListing),
     /// Remove one or more secrets
     #[command(visible_alias = "remove")]
-    Rm(rm::Arguments),
+    Rm {
+        /// Names or IDs
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
 }
 
 /// Subcommands of `gantry config`.
@@ -37,7 +44,11 @@ pub enum Config {
     Ls(super::settings::FilteredListing),
     /// Remove one or more configs
     #[command(visible_alias = "remove")]
-    Rm(rm::Arguments),
+    Rm {
+        /// Names or IDs
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
 }
 
 /// Whether a command operates on secrets or configs.
@@ -50,11 +61,12 @@ pub enum Data {
 }
 
 impl Data {
-    /// Returns the API path for this kind of object.
-    pub fn path(self) -> &'static str {
+    /// Lists the objects of this kind.
+    pub async fn list(self, filters: &[String], context: &Context) -> Result<Vec<DataObject>> {
+        let filters = parse_filters(filters)?;
         match self {
-            Data::Secret => "/secrets",
-            Data::Config => "/configs",
+            Data::Secret => context.client.call(ListSecrets { filters }).await,
+            Data::Config => context.client.call(ListConfigs { filters }).await,
         }
     }
 }
@@ -66,7 +78,7 @@ impl Secret {
             Secret::Create(arguments) => create::run(arguments, Data::Secret, context).await,
             Secret::Inspect(arguments) => inspect::run(arguments, Data::Secret, context).await,
             Secret::Ls(arguments) => list::run(arguments, Data::Secret, context).await,
-            Secret::Rm(arguments) => rm::run(arguments, Data::Secret, context).await,
+            Secret::Rm { names } => call_each(&names, |id| RemoveSecret { id }, context).await,
         }
     }
 }
@@ -78,7 +90,7 @@ impl Config {
             Config::Create(arguments) => create::run(arguments, Data::Config, context).await,
             Config::Inspect(arguments) => inspect::run(arguments, Data::Config, context).await,
             Config::Ls(arguments) => list::run(arguments, Data::Config, context).await,
-            Config::Rm(arguments) => rm::run(arguments, Data::Config, context).await,
+            Config::Rm { names } => call_each(&names, |id| RemoveConfig { id }, context).await,
         }
     }
 }

@@ -6,8 +6,7 @@ use crate::error::{Error, Result};
 use clap::{Arg, Args, Command, ValueHint};
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
-use gantry_api::container::ContainerSummary;
-use gantry_model::node::Node;
+use gantry_endpoints::docker::{ListContainers, ListNodes, ListServices};
 use gantry_model::service::{LABEL_STACK, Service};
 use gantry_resources::application::service_key;
 use std::collections::BTreeSet;
@@ -101,7 +100,7 @@ pub fn respond(
 
 /// Asks the daemon for the names of a kind. `line` is the user's command line.
 pub async fn names(kind: Kind, line: &[OsString], context: &Context) -> Result<BTreeSet<String>> {
-    let services = async || context.client.get::<Vec<Service>>("/services").await;
+    let services = async || context.client.call(ListServices::default()).await;
     let application = |service: &Service| service.spec.labels.get(LABEL_STACK).cloned();
     let names = async {
         Ok(match kind {
@@ -118,13 +117,13 @@ pub async fn names(kind: Kind, line: &[OsString], context: &Context) -> Result<B
             }
             Kind::Node => context
                 .client
-                .get::<Vec<Node>>("/nodes")
+                .call(ListNodes::default())
                 .await?
                 .into_iter()
                 .map(|it| it.description.hostname)
                 .collect(),
             Kind::Container => {
-                let all = context.client.get::<Vec<ContainerSummary>>("/containers/json?all=1").await?;
+                let all = context.client.call(ListContainers { all: true, ..Default::default() }).await?;
                 all.iter()
                     .filter_map(|it| Some(it.names.first()?.trim_start_matches('/').to_owned()))
                     .collect()

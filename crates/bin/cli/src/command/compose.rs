@@ -489,12 +489,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 /// For each job in `services`, prints a hint to use `gantry job` instead. A job has no long-running container
 /// for the Compose command to inspect.
-fn mention_jobs(services: &[serde_json::Value], command: &str) {
-    for job in services.iter().filter(|service| project::is_transient(service)) {
-        message!(
-            "{} is a job: use `gantry job {command} {}` instead",
-            project::key(job),
-            job["Spec"]["Name"].as_str().unwrap_or_default()
-        );
+fn mention_jobs(services: &[gantry_model::service::Service], command: &str) {
+    for job in services.iter().filter(|service| gantry_model::job::is_transient(&service.spec)) {
+        message!("{} is a job: use `gantry job {command} {}` instead", project::key(job), job.spec.name);
     }
 }

@@ -1,14 +1,19 @@
 //! `gantry inspect` and the `inspect` subcommand of each object type.
 
-use crate::client::{Call, Query, image_path, segment};
+use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use crate::template::Template;
 use clap::Args;
+use gantry_endpoints::docker::{
+    GetInfo, InspectConfig, InspectContainer, InspectImage, InspectNetwork, InspectNode, InspectPlugin,
+    InspectSecret, InspectService, InspectTask, InspectVolume,
+};
 use gantry_endpoints::faults::InspectFault;
 use gantry_endpoints::jobs::InspectJob;
 use gantry_endpoints::resources::{InspectQosClass, InspectQuota, InspectWindow};
+use gantry_model::node::Node;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -96,41 +101,45 @@ const KINDS: [(Kind, &str); 11] = [
     (Kind::Job, "job"),
 ];
 
-/// Fetches one object. `details` requests container sizes or verbose network information.
-pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) -> Result<Value> {
-    let call = match kind {
-        Kind::Container => {
-            Call::get(format!("/containers/{}/json", segment(name))).query(Query::new().flag("size", details))
-        }
-        Kind::Image => {
-            return context
-                .client
-                .get(format!("/images/{}/json", image_path(name)))
-                .await
-                .map(with_empty_fields);
-        }
-        Kind::Network => {
-            Call::get(format!("/networks/{}", segment(name))).query(Query::new().set("verbose", details))
-        }
-        Kind::Volume => Call::get(format!("/volumes/{}", segment(name))),
-        Kind::Plugin => Call::get(format!("/plugins/{}/json", image_path(name))),
-        Kind::Node if name == "self" => {
-            let info: Value = context.client.get("/info").await?;
-            let id = crate::json::JsonPath::text(&info, "Swarm.NodeID").to_owned();
-            Call::get(format!("/nodes/{}", segment(if id.is_empty() { name } else { &id })))
-        }
-        Kind::Node => Call::get(format!("/nodes/{}", segment(name))),
-        Kind::Service => Call::get(format!("/services/{}", segment(name))),
-        Kind::Job => InspectJob { id: name.into() }.into(),
-        Kind::Class => InspectQosClass { name: name.into() }.into(),
-        Kind::Quota => InspectQuota { owner: name.into() }.into(),
-        Kind::Maintenance => InspectWindow { name: name.into() }.into(),
-        Kind::Fault => InspectFault { name: name.into() }.into(),
-        Kind::Task => Call::get(format!("/tasks/{}", segment(name))),
-        Kind::Secret => Call::get(format!("/secrets/{}", segment(name))),
-        Kind::Config => Call::get(format!("/configs/{}", segment(name))),
-    };
-    context.client.json(call).await
+/// Returns the request for an object. `details` adds the size of a container and the services of a network.
+pub fn request(kind: Kind, name: &str, details: bool) -> Call {
+    let (id, name) = (name.to_owned(), name.to_owned());
+    match kind {
+        Kind::Container => InspectContainer { id, size: details }.into(),
+        Kind::Image => InspectImage { name, indexes: false }.into(),
+        Kind::Network => InspectNetwork { id, verbose: details }.into(),
+        Kind::Volume => InspectVolume { name }.into(),
+        Kind::Plugin => InspectPlugin { name }.into(),
+        Kind::Node => InspectNode { id }.into(),
+        Kind::Service => InspectService { id }.into(),
+        Kind::Job => InspectJob { id }.into(),
+        Kind::Class => InspectQosClass { name }.into(),
+        Kind::Quota => InspectQuota { owner: name }.into(),
+        Kind::Maintenance => InspectWindow { name }.into(),
+        Kind::Fault => InspectFault { name }.into(),
+        Kind::Task => InspectTask { id }.into(),
+        Kind::Secret => InspectSecret { id }.into(),
+        Kind::Config => InspectConfig { id }.into(),
+    }
+}
+
+/// Returns an object as the daemon has sent it.
+async fn object(kind: Kind, name: &str, details: bool, context: &Context) -> Result<Value> {
+    let name = if kind == Kind::Node { &node_reference(name, context).await? } else { name };
+    let object = context.client.parse(request(kind, name, details)).await?;
+    Ok(if kind == Kind::Image { with_empty_fields(object) } else { object })
+}
+
+/// Replaces `self` with the ID of the daemon's node, if it has one.
+pub async fn node_reference(name: &str, context: &Context) -> Result<String> {
+    let id =
+        if name == "self" { context.client.call(GetInfo {}).await?.swarm.node_id } else { String::new() };
+    Ok(if id.is_empty() { name.to_owned() } else { id })
+}
+
+/// Returns the node with a name or ID, or `self`.
+pub async fn node(name: &str, context: &Context) -> Result<Node> {
+    context.client.call(InspectNode { id: node_reference(name, context).await? }).await
 }
 
 /// Adds the empty image fields that API 1.52 omits, so that templates such as `{{.Config.User}}` still work.

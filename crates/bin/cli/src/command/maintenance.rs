@@ -7,15 +7,14 @@ use crate::command::node::update::bound_services;
 use crate::command::settings::{Listing, merged};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table::{self, List};
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
+use gantry_endpoints::docker::GetInfo;
 use gantry_endpoints::resources::{CreateWindow, InspectWindow, ListWindows, RemoveWindow, UpdateWindow};
 use gantry_model::node::{Availability, WindowView};
 use gantry_resources::Settings;
 use serde::Serialize;
-use serde_json::Value;
 
 /// Subcommands of `gantry maintenance`.
 #[derive(Debug, Subcommand)]
@@ -98,10 +97,10 @@ impl Maintenance {
         };
         table::line(&name);
         let window = client.call(InspectWindow { name }).await?;
-        let info: Value = context.client.get("/info").await?;
-        match i64::try_from(window.nodes.len()) {
+        let info = context.client.call(GetInfo {}).await?;
+        match u64::try_from(window.nodes.len()) {
             Ok(0) => eprintln!("WARNING: no node matches the window's constraints"),
-            Ok(count) if count == info.int("Swarm.Nodes") => {
+            Ok(count) if Some(count) == info.swarm.nodes => {
                 eprintln!("WARNING: this window drains all nodes, so no tasks can run until the window ends");
             }
             // The user may not be allowed to read volumes.

@@ -1,7 +1,7 @@
 //! `gantry migrate`
 
 use super::prompt;
-use crate::client::{Call, frames::Documents};
+use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::progress::{self, ProgressOutput};
@@ -190,8 +190,7 @@ async fn switch(arguments: &Arguments, context: &Context) -> Result<()> {
 }
 
 async fn follow(call: Call, context: &Context) -> Result<()> {
-    let documents = Documents::new(context.client.send(call).await?.into_body());
-    progress::follow(documents, ProgressOutput::Stdout, |_| {}).await
+    progress::follow(call, ProgressOutput::Stdout, context).await
 }
 
 fn json(value: &impl serde::Serialize) -> String {

@@ -5,13 +5,14 @@ pub mod inspect;
 pub mod list;
 pub mod pool;
 pub mod ps;
-pub mod rm;
 pub mod role;
 pub mod update;
 
+use crate::command::each::call_each;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
+use gantry_endpoints::docker::RemoveNode;
 use gantry_model::node::NodeRole;
 
 /// Subcommands of `gantry node`.
@@ -35,7 +36,14 @@ pub enum Node {
     Ps(ps::Arguments),
     /// Remove one or more nodes from the swarm
     #[command(visible_alias = "remove")]
-    Rm(rm::Arguments),
+    Rm {
+        /// Force remove a node from the swarm
+        #[arg(short, long)]
+        force: bool,
+        /// Node names or IDs
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
+    },
     /// Update a node
     Update(update::Arguments),
 }
@@ -51,7 +59,7 @@ impl Node {
             Node::Ls(arguments) => list::run(arguments, context).await,
             Node::Promote(arguments) => role::run(arguments, NodeRole::Manager, context).await,
             Node::Ps(arguments) => ps::run(arguments, context).await,
-            Node::Rm(arguments) => rm::run(arguments, context).await,
+            Node::Rm { force, nodes } => call_each(&nodes, |id| RemoveNode { id, force }, context).await,
             Node::Update(arguments) => update::run(arguments, context).await,
         }
     }

@@ -4,14 +4,14 @@ mod create;
 mod install;
 mod list;
 
-use crate::client::{Call, Query, frames::Documents, image_path};
-use crate::command::each::each;
+use crate::client::Call;
+use crate::command::each::call_each;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::Result;
 use crate::progress::{self, ProgressOutput};
-use crate::table;
 use clap::Subcommand;
+use gantry_endpoints::docker::{DisablePlugin, EnablePlugin, PushPlugin, RemovePlugin, SetPlugin};
 
 /// Subcommands of `gantry plugin`.
 #[derive(Debug, Subcommand)]
@@ -40,7 +40,8 @@ pub enum Plugin {
     Install(install::Install),
     /// List plugins
     #[command(visible_alias = "list")]
-    Ls(list::Arguments),
+    #[command(mut_arg("filter", |arg| arg.help("Filter output, as in enabled=true or capability=volumedriver")))]
+Ls(super::settings::TruncatedListing),
     /// Push a plugin to a registry
     Push {
         /// Plugin to push
@@ -69,30 +70,10 @@ pub enum Plugin {
     Upgrade(install::Upgrade),
 }
 
-fn path(name: &str, rest: &str) -> String {
-    format!("/plugins/{}{rest}", image_path(name))
-}
-
-async fn enable(name: &str, timeout: u32, context: &Context) -> Result<()> {
-    context.client.post(path(name, "/enable"), Query::new().set("timeout", timeout)).await
-}
-
-async fn set(name: &str, settings: &[String], context: &Context) -> Result<()> {
-    context.client.execute(Call::post(path(name, "/set")).json(&settings)).await
-}
-
-/// Adds the registry credentials for the plugin reference `name` to a request.
-fn signed_in(call: Call, name: &str, context: &Context) -> Result<Call> {
-    Ok(call.header_option("X-Registry-Auth", context.config()?.header_for(name)?))
-}
-
-async fn transfer(call: Call, context: &Context) -> Result<()> {
-    progress::follow(
-        Documents::new(context.client.send(call).await?.into_body()),
-        ProgressOutput::Stdout,
-        |_| {},
-    )
-    .await
+/// Sends a request with the credentials for `remote`, and shows its progress.
+async fn transfer(request: impl Into<Call>, remote: &str, context: &Context) -> Result<()> {
+    let call = request.into().with_auth(context.config()?.header_for(remote)?);
+    progress::follow(call, ProgressOutput::Stdout, context).await
 }
 
 impl Plugin {
@@ -101,30 +82,22 @@ impl Plugin {
         match self {
             Plugin::Create(arguments) => create::run(arguments, context).await,
             Plugin::Disable { force, plugin } => {
-                let disabled =
-                    context.client.post(path(&plugin, "/disable"), Query::new().flag("force", force));
-                disabled.await.map(|()| table::line(&plugin))
+                call_each(&[plugin], |name| DisablePlugin { name, force }, context).await
             }
             Plugin::Enable { timeout, plugin } => {
-                enable(&plugin, timeout, context).await.map(|()| table::line(&plugin))
+                call_each(&[plugin], |name| EnablePlugin { name, timeout: Some(timeout.into()) }, context)
+                    .await
             }
             Plugin::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Plugin, context).await,
             Plugin::Install(arguments) => install::install(arguments, context).await,
             Plugin::Ls(arguments) => list::run(arguments, context).await,
-            Plugin::Push { plugin } => {
-                transfer(signed_in(Call::post(path(&plugin, "/push")), &plugin, context)?, context).await
-            }
+            Plugin::Push { plugin } => transfer(PushPlugin { name: plugin.clone() }, &plugin, context).await,
             Plugin::Rm { force, plugins } => {
-                each(&plugins, async |name| {
-                    context
-                        .client
-                        .execute(Call::delete(path(name, "")).query(Query::new().flag("force", force)))
-                        .await?;
-                    Ok(Some(name.to_owned()))
-                })
-                .await
+                call_each(&plugins, |name| RemovePlugin { name, force }, context).await
             }
-            Plugin::Set { plugin, settings } => set(&plugin, &settings, context).await,
+            Plugin::Set { plugin, settings } => {
+                context.client.call(SetPlugin { name: plugin, body: settings }).await
+            }
             Plugin::Upgrade(arguments) => install::upgrade(arguments, context).await,
         }
     }

@@ -85,7 +85,7 @@ async fn forward(
 ) -> Result<()> {
     let container = container(service, index, context).await?;
     let request = ForwardPort { id: container.id, port: Some(port.into()) };
-    let mut server = container.node.client.hijack(request.into()).await?;
+    let mut server = container.node.client.hijack(request).await?;
     drop(client.set_nodelay(true));
     // Either side may reset its connection.
     drop(tokio::io::copy_bidirectional(&mut client, &mut server.io).await);

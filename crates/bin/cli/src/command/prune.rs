@@ -1,14 +1,14 @@
 //! The `prune` commands for containers, images, networks, volumes, the build cache and the whole system.
 
-use crate::client::{Call, Query};
+use crate::client::{Client, parse_filters};
 use crate::command::prompt;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use crate::units;
 use clap::Args;
-use serde_json::Value;
+use gantry_api::image::ImageDeleted;
+use gantry_endpoints::docker::{PruneBuildCache, PruneContainers, PruneImages, PruneNetworks, PruneVolumes};
 
 /// Flags shared by all `prune` commands.
 #[derive(Debug, Args)]
@@ -174,12 +174,23 @@ pub async fn run(request: impl Into<Request>, what: PruneTarget, context: &Conte
     let mut reclaimed = 0;
     // The build cache has no labels, so `system prune` skips it when filtering by label.
     let is_by_label = request.common.filter.iter().any(|filter| filter.starts_with("label"));
-    let is_meant =
-        |step: &&Step| what != PruneTarget::System || step.what != PruneTarget::BuildCache || !is_by_label;
-    for step in steps(what, request.volumes).iter().filter(is_meant) {
-        let answer: Value = context.client.json(Call::post(step.path).query(query(*step, &request)?)).await?;
-        reclaimed += answer.int("SpaceReclaimed");
-        table::out(&report(*step, &answer));
+    // Containers come first, because the objects that a container uses cannot be pruned.
+    let is_system = what == PruneTarget::System;
+    for (step, is_part_of_system) in [
+        (PruneTarget::Containers, true),
+        (PruneTarget::Networks, true),
+        (PruneTarget::Volumes, request.volumes),
+        (PruneTarget::Images, true),
+        (PruneTarget::BuildCache, !is_by_label),
+    ] {
+        if step != what && !(is_system && is_part_of_system) {
+            continue;
+        }
+        let (head, names, size) = prune(step, &request, &context.client).await?;
+        reclaimed += size.cast_signed();
+        if let Some(names) = names.filter(|names| !names.is_empty()) {
+            table::out(&format!("{head}\n{}\n\n", names.join("\n")));
+        }
     }
     if what != PruneTarget::Networks {
         table::line(&format!("Total reclaimed space: {}", units::size4(reclaimed)));
@@ -187,115 +198,75 @@ pub async fn run(request: impl Into<Request>, what: PruneTarget, context: &Conte
     Ok(())
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Step {
+/// Removes unused objects of one kind. Returns the heading of its report, the objects and their size.
+async fn prune(
     what: PruneTarget,
-    path: &'static str,
-    field: &'static str,
-    head: &'static str,
-}
-
-const CONTAINERS: Step = Step {
-    what: PruneTarget::Containers,
-    path: "/containers/prune",
-    field: "ContainersDeleted",
-    head: "Deleted Containers:",
-};
-const NETWORKS: Step = Step {
-    what: PruneTarget::Networks,
-    path: "/networks/prune",
-    field: "NetworksDeleted",
-    head: "Deleted Networks:",
-};
-const VOLUMES: Step = Step {
-    what: PruneTarget::Volumes,
-    path: "/volumes/prune",
-    field: "VolumesDeleted",
-    head: "Deleted Volumes:",
-};
-const IMAGES: Step = Step {
-    what: PruneTarget::Images,
-    path: "/images/prune",
-    field: "ImagesDeleted",
-    head: "Deleted Images:",
-};
-
-const BUILD_CACHE: Step = Step {
-    what: PruneTarget::BuildCache,
-    path: "/build/prune",
-    field: "CachesDeleted",
-    head: "Deleted build cache objects:",
-};
-
-/// Returns the prune steps for a target. Containers are pruned first, because objects that a container uses
-/// cannot be pruned.
-fn steps(what: PruneTarget, volumes: bool) -> &'static [Step] {
-    match what {
-        PruneTarget::Containers => &[CONTAINERS],
-        PruneTarget::Images => &[IMAGES],
-        PruneTarget::Networks => &[NETWORKS],
-        PruneTarget::Volumes => &[VOLUMES],
-        PruneTarget::BuildCache => &[BUILD_CACHE],
-        PruneTarget::System if volumes => &[CONTAINERS, NETWORKS, VOLUMES, IMAGES, BUILD_CACHE],
-        PruneTarget::System => &[CONTAINERS, NETWORKS, IMAGES, BUILD_CACHE],
-    }
-}
-
-fn query(step: Step, request: &Request) -> Result<Query> {
-    let mut filters = request.common.filter.clone();
-    let mut query = Query::new();
-    match step.what {
-        PruneTarget::Images => filters.push(format!("dangling={}", !request.all)),
-        PruneTarget::Volumes if request.all => filters.push("all=true".to_owned()),
-        PruneTarget::BuildCache => {
-            let CacheLimits { reserved_space, max_used_space, min_free_space } = &request.room;
-            query = query.flag("all", request.all);
-            // Docker before API 1.48 accepts `reserved-space` only under the name `keep-storage`.
-            for (name, size) in [
-                ("keep-storage", reserved_space),
-                ("max-used-space", max_used_space),
-                ("min-free-space", min_free_space),
-            ] {
-                query = query.option(name, size.as_deref().map(gantry_model::size::parse).transpose()?);
-            }
+    request: &Request,
+    client: &Client,
+) -> Result<(&'static str, Option<Vec<String>>, u64)> {
+    let mut filters = parse_filters(&request.common.filter)?;
+    Ok(match what {
+        PruneTarget::Containers | PruneTarget::System => {
+            let pruned = client.call(PruneContainers { filters }).await?;
+            ("Deleted Containers:", pruned.containers_deleted, pruned.space_reclaimed)
         }
-        _ => {}
-    }
-    query.filters(&filters)
+        PruneTarget::Networks => {
+            ("Deleted Networks:", client.call(PruneNetworks { filters }).await?.networks_deleted, 0)
+        }
+        PruneTarget::Volumes => {
+            if request.all {
+                filters.add("all", "true");
+            }
+            let pruned = client.call(PruneVolumes { filters }).await?;
+            ("Deleted Volumes:", pruned.volumes_deleted, pruned.space_reclaimed)
+        }
+        PruneTarget::Images => {
+            filters.add("dangling", &(!request.all).to_string());
+            let pruned = client.call(PruneImages { filters }).await?;
+            let line = |it: ImageDeleted| {
+                it.untagged.map_or_else(
+                    || format!("deleted: {}", it.deleted.unwrap_or_default()),
+                    |name| format!("untagged: {name}"),
+                )
+            };
+            (
+                "Deleted Images:",
+                pruned.images_deleted.map(|all| all.into_iter().map(line).collect()),
+                pruned.space_reclaimed,
+            )
+        }
+        PruneTarget::BuildCache => {
+            let pruned = client.call(build_cache(request)?).await?;
+            ("Deleted build cache objects:", pruned.caches_deleted, pruned.space_reclaimed)
+        }
+    })
 }
 
-fn report(step: Step, answer: &Value) -> String {
-    let items: Vec<String> = answer
-        .list(step.field)
-        .iter()
-        .map(|item| match (item.as_str(), item.text("Untagged"), item.text("Deleted")) {
-            (Some(name), _, _) => name.to_owned(),
-            (None, "", deleted) => format!("deleted: {deleted}"),
-            (None, untagged, _) => format!("untagged: {untagged}"),
-        })
-        .collect();
-    if items.is_empty() { String::new() } else { format!("{}\n{}\n\n", step.head, items.join("\n")) }
+fn build_cache(Request { all, room, common, .. }: &Request) -> Result<PruneBuildCache> {
+    let size = |text: &Option<String>| text.as_deref().map(units::parse_bytes).transpose();
+    Ok(PruneBuildCache {
+        all: *all,
+        filters: parse_filters(&common.filter)?,
+        reserved_space: size(&room.reserved_space)?,
+        max_used_space: size(&room.max_used_space)?,
+        min_free_space: size(&room.min_free_space)?,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use gantry_endpoints::Endpoint;
 
     #[test]
     fn the_build_cache_keeps_some_storage() {
         let common = Common { filter: vec!["until=1h".into()], force: true };
         let room = CacheLimits { reserved_space: Some("1k".into()), ..CacheLimits::default() };
-        let request = WithStorage { all: true, room, common }.into();
-        let query = format!("{:?}", query(BUILD_CACHE, &request).unwrap());
-        assert!(query.contains(r#"("all", "1"), ("keep-storage", "1024")"#), "{query}");
-        assert!(query.contains("until"), "{query}");
-    }
-
-    #[test]
-    fn what_went_is_told() {
-        let answer = json!({"ImagesDeleted": [{"Untagged": "a:1"}, {"Deleted": "sha256:1"}]});
-        assert_eq!(report(IMAGES, &answer), "Deleted Images:\nuntagged: a:1\ndeleted: sha256:1\n\n");
-        assert_eq!(report(NETWORKS, &json!({"NetworksDeleted": null})), "");
+        let target =
+            build_cache(&WithStorage { all: true, room, common }.into()).unwrap().into_request().target();
+        assert!(
+            target.contains("all=1") && target.contains("keep-storage=1024") && target.contains("until"),
+            "{target}"
+        );
     }
 }

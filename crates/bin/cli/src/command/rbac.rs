@@ -145,7 +145,7 @@ impl Inspect {
     async fn run<E: TypedEndpoint>(self, request: fn(String) -> E, context: &Context) -> Result<()> {
         let (mut found, mut missing) = (Vec::new(), Vec::new());
         for name in self.names {
-            match context.client.json(request(name).into()).await {
+            match context.client.parse(request(name).into()).await {
                 Ok(value) => found.push(value),
                 Err(error) if error.is_not_found() => missing.push(error.sentence()),
                 Err(error) => return Err(error),

@@ -12,15 +12,16 @@ pub mod logs;
 pub mod ps;
 pub mod rebalance;
 pub mod resolve;
-pub mod rm;
 pub mod rollout;
 pub mod scale;
 pub mod settings;
 pub mod update;
 
+use crate::command::each::call_each;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
+use gantry_endpoints::docker::RemoveService;
 
 /// Subcommands of `gantry service`.
 #[derive(Debug, Subcommand)]
@@ -48,7 +49,11 @@ pub enum Service {
     Rebalance(rebalance::Arguments),
     /// Remove one or more services
     #[command(visible_alias = "remove")]
-    Rm(rm::Arguments),
+    Rm {
+        /// Service names or IDs
+        #[arg(required = true, value_name = "SERVICE")]
+        services: Vec<String>,
+    },
     /// Revert changes to a service's configuration
     Rollback(rollout::Arguments),
     /// Scale one or multiple replicated services
@@ -71,7 +76,7 @@ impl Service {
             Service::Promote(arguments) => rollout::promote(arguments, context).await,
             Service::Ps(arguments) => ps::run(arguments, context).await,
             Service::Rebalance(arguments) => rebalance::run(arguments, context).await,
-            Service::Rm(arguments) => rm::run(arguments, context).await,
+            Service::Rm { services } => call_each(&services, |id| RemoveService { id }, context).await,
             Service::Rollback(arguments) => rollout::rollback(arguments, context).await,
             Service::Scale(arguments) => scale::run(arguments, context).await,
             Service::Update(arguments) => update::run(*arguments, context).await,

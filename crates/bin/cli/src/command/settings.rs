@@ -1,7 +1,6 @@
 //! Helpers for quotas, QoS classes and maintenance windows. Each of these objects consists of a name and a
 //! map of settings.
 
-use crate::json::JsonPath;
 use crate::table::ListOptions;
 use clap::Args;
 use gantry_endpoints::resources::NamedSettings;
@@ -41,10 +40,27 @@ pub struct FilteredListing {
     pub quiet: bool,
 }
 
+/// Flags of the commands that list Docker's objects, whose columns are shortened.
+#[derive(Debug, Args)]
+pub struct TruncatedListing {
+    /// Filter output based on conditions provided
+    #[arg(short, long)]
+    pub filter: Vec<String>,
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long)]
+    pub format: Option<String>,
+    /// Do not truncate output
+    #[arg(long)]
+    pub no_trunc: bool,
+    /// Only display IDs
+    #[arg(short, long)]
+    pub quiet: bool,
+}
+
 /// Applies command-line flags to `settings`. If a flag is given several times, its values are joined into a
 /// list. If a flag's value is empty, the corresponding setting is removed.
 pub fn merged(name: &str, mut settings: Settings, flags: &impl Serialize) -> NamedSettings {
-    for (key, value) in json!(flags).pairs("") {
+    for (key, value) in json!(flags).as_object().into_iter().flatten() {
         let text = match value {
             Value::String(text) => text.clone(),
             // Join schedules with semicolons because cron expressions can contain commas.

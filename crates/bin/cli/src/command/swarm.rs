@@ -5,19 +5,19 @@ pub mod ca;
 pub mod init;
 pub mod join;
 pub mod join_token;
-pub mod leave;
 pub mod repair;
 pub mod restore;
 pub mod settings;
 pub mod store;
-pub mod unlock;
 pub mod unlock_key;
 pub mod update;
 
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
+use gantry_api::swarm::UnlockBody;
 use gantry_endpoints::cluster::FinalizeUpgrade;
+use gantry_endpoints::docker::{InspectSwarm, LeaveSwarm, UnlockSwarm, UpdateSwarm};
 
 /// Subcommands of `gantry swarm`.
 #[derive(Debug, Subcommand)]
@@ -35,7 +35,11 @@ pub enum Swarm {
     /// Manage join tokens
     JoinToken(join_token::Arguments),
     /// Leave the swarm
-    Leave(leave::Arguments),
+    Leave {
+        /// Force this node to leave the swarm, ignoring warnings
+        #[arg(short, long)]
+        force: bool,
+    },
     /// Recover a swarm that lost quorum or its etcd store (data may be lost)
     Repair(repair::Arguments),
     /// Restore the swarm state from a backup
@@ -44,11 +48,17 @@ pub enum Swarm {
     #[command(subcommand)]
     Store(store::Store),
     /// Unlock swarm
-    Unlock(unlock::Arguments),
+    Unlock,
     /// Manage the unlock key
     UnlockKey(unlock_key::Arguments),
     /// Update the swarm
     Update(update::Arguments),
+}
+
+/// Returns an update of the cluster that changes nothing.
+async fn read_update(context: &Context) -> Result<UpdateSwarm> {
+    let cluster = context.client.call(InspectSwarm {}).await?.cluster;
+    Ok(UpdateSwarm { version: Some(cluster.version.index), body: cluster.spec, ..Default::default() })
 }
 
 impl Swarm {
@@ -60,7 +70,11 @@ impl Swarm {
             Swarm::Init(arguments) => init::run(arguments, context).await,
             Swarm::Join(arguments) => join::run(arguments, context).await,
             Swarm::JoinToken(arguments) => join_token::run(arguments, context).await,
-            Swarm::Leave(arguments) => leave::run(arguments, context).await,
+            Swarm::Leave { force } => context
+                .client
+                .call(LeaveSwarm { force })
+                .await
+                .map(|()| crate::table::line("Node left the swarm.")),
             Swarm::FinalizeUpgrade => {
                 context.client.call(FinalizeUpgrade {}).await?;
                 let version = gantry_model::swarm::FEATURE_VERSION;
@@ -70,7 +84,10 @@ impl Swarm {
             Swarm::Repair(arguments) => repair::run(arguments, context).await,
             Swarm::Restore(arguments) => restore::run(arguments, context).await,
             Swarm::Store(command) => command.run(context).await,
-            Swarm::Unlock(arguments) => unlock::run(arguments, context).await,
+            Swarm::Unlock => {
+                let unlock_key = super::prompt::secret("Please enter unlock key: ")?.trim().to_owned();
+                context.client.call(UnlockSwarm { body: UnlockBody { unlock_key } }).await
+            }
             Swarm::UnlockKey(arguments) => unlock_key::run(arguments, context).await,
             Swarm::Update(arguments) => update::run(arguments, context).await,
         }

@@ -4,18 +4,17 @@ pub mod bind;
 pub mod create;
 pub mod list;
 pub mod mv;
-pub mod rm;
 pub mod snapshot;
 pub mod standby;
 pub mod update;
 
+use crate::command::each::call_each;
 use crate::command::{inspect, prune};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use clap::Subcommand;
+use gantry_endpoints::docker::{GetInfo, RemoveVolume};
 use gantry_endpoints::resources::ListBoundVolumes;
-use serde_json::Value;
 
 /// Subcommands of `gantry volume`.
 #[derive(Debug, Subcommand)]
@@ -41,7 +40,14 @@ pub enum Volume {
     Resize(snapshot::ResizeArguments),
     /// Remove one or more volumes
     #[command(visible_alias = "remove")]
-    Rm(rm::Arguments),
+    Rm {
+        /// Force the removal of one or more volumes
+        #[arg(short, long)]
+        force: bool,
+        /// Volume names
+        #[arg(required = true, value_name = "VOLUME")]
+        volumes: Vec<String>,
+    },
     /// Manage the snapshots of a btrfs volume
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
@@ -67,10 +73,23 @@ impl Volume {
             Volume::Ls(arguments) => list::run(arguments, context).await,
             Volume::Move(arguments) => mv::run(arguments, context).await,
             Volume::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Volumes, context).await,
-            Volume::Rm(arguments) => rm::run(arguments, context).await,
+            Volume::Rm { force, volumes } => {
+                call_each(&volumes, |name| RemoveVolume { name, force }, context).await
+            }
             Volume::Update(arguments) => update::run(arguments, context).await,
         }
     }
+}
+
+/// Returns where a `volume` resource binds its volume to.
+fn binding(record: &gantry_resources::RawResource) -> Result<gantry_resources::volume::Volume> {
+    let invalid = |error| {
+        crate::error::Error::Stream(format!(
+            "cannot read the record of volume {}: {error}",
+            record.metadata.name
+        ))
+    };
+    gantry_resources::from_value(&record.spec).map_err(invalid)
 }
 
 /// If a volume is bound to a node other than the one the client is connected to, returns that node's
@@ -79,11 +98,10 @@ impl Volume {
 async fn bound_elsewhere(name: &str, context: &Context) -> Option<String> {
     let volumes = context.client.call(ListBoundVolumes {}).await.ok()?;
     let node_id = volumes.into_iter().find(|volume| volume.name == name)?.node_id;
-    let info: Value = context.client.get("/info").await.ok()?;
+    let info = context.client.call(GetInfo {}).await.ok()?;
     // A standalone node reports an empty ID.
-    if ["", node_id.as_str()].contains(&info.text("Swarm.NodeID")) {
+    if ["", node_id.as_str()].contains(&info.swarm.node_id.as_str()) {
         return None;
     }
-    let node: Result<Value> = context.client.get(format!("/nodes/{node_id}")).await;
-    Some(node.map_or_else(|_| node_id.to_string(), |node| node.text("Description.Hostname").to_owned()))
+    Some(mv::hostname(node_id.as_str(), context).await)
 }

@@ -4,9 +4,9 @@
 //! events must be printed only for objects that really change.
 
 use crate::error::Error;
-use crate::json::JsonPath;
+use gantry_api::progress::JsonMessage;
 use gantry_client::event::{Operation, Status};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A global because it describes the process's standard error.
@@ -72,20 +72,22 @@ pub fn operation(operation: Operation, status: Status, kind: &str, name: &str) {
 }
 
 /// Prints the progress of one of an image's layers.
-pub fn layer(image: &str, update: &Value) {
+pub fn layer(image: &str, update: &JsonMessage) {
     // The Engine API describes a layer's state only as text.
-    let status = match update.text("status") {
+    let (text, detail) =
+        (update.status.as_deref().unwrap_or_default(), update.progress_detail.clone().unwrap_or_default());
+    let status = match text {
         "Pulling fs layer" | "Downloading" | "Extracting" => "Working",
         "Already exists" | "Download complete" | "Pull complete" => "Done",
         _ => return,
     };
     let event = json!({
-        "id": update.text("id"),
+        "id": update.id,
         "parent_id": format!("Image {image}"),
         "status": status,
-        "text": update.text("status"),
-        "current": update.int("progressDetail.current"),
-        "total": update.int("progressDetail.total"),
+        "text": text,
+        "current": detail.current.unwrap_or(0),
+        "total": detail.total.unwrap_or(0),
     });
     eprintln!("{event}");
 }

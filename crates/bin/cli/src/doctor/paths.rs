@@ -4,9 +4,10 @@
 use super::Finding;
 use crate::client::Client;
 use crate::error::Error;
-use gantry_api::system::WarningKind;
+use gantry_api::system::{InfoResponse, WarningKind};
+use gantry_endpoints::docker::{GetInfo, ListNodes};
 use gantry_endpoints::monitoring::{self, Alert, DiagnoseNetwork, ListAlerts, NetworkCheck};
-use serde_json::Value;
+use gantry_model::node::{Node, NodeState};
 
 /// The check name, impact and fix for each kind of daemon warning.
 const WARNINGS: [(WarningKind, &str, &str, &str); 6] = [
@@ -52,8 +53,8 @@ const WARNINGS: [(WarningKind, &str, &str, &str); 6] = [
 
 /// Information fetched from the daemon, or the connection error if the daemon is unreachable.
 pub struct Daemon {
-    info: Result<Value, Error>,
-    nodes: Option<Vec<Value>>,
+    info: Result<InfoResponse, Error>,
+    nodes: Option<Vec<Node>>,
     alerts: Vec<Alert>,
     network: Result<Vec<NetworkCheck>, Error>,
 }
@@ -61,8 +62,8 @@ pub struct Daemon {
 impl Daemon {
     /// Fetches the daemon's system information, nodes and alerts, and has it test the network.
     pub async fn ask(client: &Client) -> Self {
-        let info = client.get("/info").await;
-        let nodes = client.get::<Value>("/nodes").await.ok().and_then(|n| n.as_array().cloned());
+        let info = client.call(GetInfo {}).await;
+        let nodes = client.call(ListNodes::default()).await.ok();
         let alerts = client.call(ListAlerts {}).await;
         Self {
             info,
@@ -81,14 +82,13 @@ impl Daemon {
     /// Returns whether the daemon is rootless, or `None` if it did not respond.
     #[cfg(feature = "server")]
     pub fn is_rootless(&self) -> Option<bool> {
-        let mut options = self.info.as_ref().ok()?["SecurityOptions"].as_array()?.iter();
-        Some(options.any(|option| option == "name=rootless"))
+        Some(self.info.as_ref().ok()?.security_options.iter().any(|option| option == "name=rootless"))
     }
 
     /// Returns the daemon's data root if that directory exists on this machine.
     #[cfg(feature = "server")]
     pub fn data_root(&self) -> Option<std::path::PathBuf> {
-        let root = self.info.as_ref().ok()?["DockerRootDir"].as_str()?;
+        let root = &self.info.as_ref().ok()?.docker_root_dir;
         Some(std::path::PathBuf::from(root)).filter(|path| path.is_dir())
     }
 
@@ -105,7 +105,8 @@ impl Daemon {
                 )];
             }
         };
-        let version = info["GantryVersion"].as_str().or(info["ServerVersion"].as_str()).unwrap_or_default();
+        let version =
+            if info.gantry_version.is_empty() { &info.server_version } else { &info.gantry_version };
         let mut found = vec![Finding::ok("daemon", format!("version {version} is running"))];
         found.extend(warnings(info));
         match &self.network {
@@ -120,16 +121,14 @@ impl Daemon {
         found
     }
 
-    fn cluster(&self, info: &Value) -> Vec<Finding> {
-        let swarm = &info["Swarm"];
-        match swarm["LocalNodeState"].as_str() {
-            None | Some("inactive" | "") => {
+    fn cluster(&self, info: &InfoResponse) -> Vec<Finding> {
+        match info.swarm.local_node_state.as_str() {
+            "inactive" | "" => {
                 return vec![Finding::ok("cluster", "this node is not part of a cluster")];
             }
-            Some("active") => {}
-            Some(state) => {
-                let what =
-                    format!("the node state is {state}: {}", swarm["Error"].as_str().unwrap_or_default());
+            "active" => {}
+            state => {
+                let what = format!("the node state is {state}: {}", info.swarm.error);
                 return vec![Finding::fail(
                     "cluster",
                     what,
@@ -193,11 +192,12 @@ fn of_alert(alert: &Alert) -> Option<Finding> {
 }
 
 /// Converts the daemon warnings shown by `docker info` to findings.
-fn warnings(info: &Value) -> Vec<Finding> {
-    let kinds: Vec<WarningKind> =
-        serde_json::from_value(info["GantryWarningKinds"].clone()).unwrap_or_default();
-    let texts = info["Warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    texts.enumerate().map(|(index, text)| warning(kinds.get(index), text)).collect()
+fn warnings(info: &InfoResponse) -> Vec<Finding> {
+    info.warnings
+        .iter()
+        .enumerate()
+        .map(|(index, text)| warning(info.warning_kinds.get(index), text))
+        .collect()
 }
 
 fn warning(kind: Option<&WarningKind>, text: &str) -> Finding {
@@ -208,15 +208,10 @@ fn warning(kind: Option<&WarningKind>, text: &str) -> Finding {
     }
 }
 
-fn name(node: &Value) -> &str {
-    node["Description"]["Hostname"].as_str().unwrap_or_default()
-}
-
-fn node_findings(node: &Value, all: &[Value]) -> Vec<Finding> {
-    let own = name(node);
-    if node["Status"]["State"] != "ready" {
-        let what =
-            format!("{own} is {}: {}", text(&node["Status"]["State"]), text(&node["Status"]["Message"]));
+fn node_findings(node: &Node, all: &[Node]) -> Vec<Finding> {
+    let own = &node.description.hostname;
+    if node.status.state != NodeState::Ready {
+        let what = format!("{own} is {}: {}", node.status.state, node.status.message);
         return vec![Finding::fail(
             "cluster node",
             what,
@@ -224,17 +219,17 @@ fn node_findings(node: &Value, all: &[Value]) -> Vec<Finding> {
             "check the machine and its daemon log",
         )];
     }
-    let troubles: Vec<&Value> = node["GantryPaths"].as_array().into_iter().flatten().collect();
-    let others = all.iter().filter(|other| other["ID"] != node["ID"] && other["Status"]["State"] == "ready");
+    let others = all.iter().filter(|other| other.id != node.id && other.status.state == NodeState::Ready);
     others
         .map(|other| {
-            let label = format!("path {own} → {}", name(other));
-            let trouble = troubles.iter().find(|t| t["Peer"] == other["ID"] || t["Peer"] == name(other));
+            let name = &other.description.hostname;
+            let label = format!("path {own} → {name}");
+            let trouble = node.paths.iter().find(|it| it.peer == other.id.as_str() || it.peer == *name);
             match trouble {
                 None => Finding::ok(&label, "full-size packets are delivered"),
                 Some(trouble) => Finding::fail(
                     &label,
-                    text(&trouble["Detail"]),
+                    trouble.detail.clone(),
                     "connections to tasks on the other node fail, or hang when they send large packets. \
                      This affects connections by name, by virtual IP and by published port",
                     "open the ports in docs/reference/ports.md in every firewall and security group between \
@@ -243,10 +238,6 @@ fn node_findings(node: &Value, all: &[Value]) -> Vec<Finding> {
             }
         })
         .collect()
-}
-
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
@@ -262,6 +253,7 @@ mod tests {
                 "GantryPaths": [{"Peer": "b", "Detail": "from one to two: UDP port 4789 is blocked"}]}),
             json!({"ID": "b", "Description": {"Hostname": "two"}, "Status": {"State": "ready"}}),
         ];
+        let nodes = nodes.map(|it| serde_json::from_value(it).unwrap());
         let found: Vec<Finding> = nodes.iter().flat_map(|n| node_findings(n, &nodes)).collect();
         let seen: Vec<(&str, Severity)> = found.iter().map(|f| (f.name.as_str(), f.verdict)).collect();
         assert_eq!(seen, [("path one → two", Severity::Fail), ("path two → one", Severity::Ok)]);
@@ -271,9 +263,11 @@ mod tests {
     #[test]
     fn a_setting_without_effect_comes_with_what_to_do() {
         let text = "WARNING: ipv6=true has no effect: containers have IPv4 addresses only";
-        let found = &warnings(&json!({"Warnings": [text], "GantryWarningKinds": ["ignored-setting"]}))[0];
+        let parse = |json| serde_json::from_value(json).unwrap();
+        let found =
+            &warnings(&parse(json!({"Warnings": [text], "GantryWarningKinds": ["ignored-setting"]})))[0];
         assert!(found.what.starts_with("ipv6=true") && found.remedy.contains("remove the setting"));
-        assert_eq!(warnings(&json!({"Warnings": [text]}))[0].name, "daemon warning");
+        assert_eq!(warnings(&parse(json!({"Warnings": [text]})))[0].name, "daemon warning");
     }
 
     #[test]
@@ -305,6 +299,7 @@ mod tests {
         let nodes = [
             json!({"ID": "a", "Description": {"Hostname": "one"}, "Status": {"State": "down", "Message": "heartbeat failure"}}),
         ];
+        let nodes = nodes.map(|it| serde_json::from_value(it).unwrap());
         let found = node_findings(&nodes[0], &nodes);
         assert_eq!((found.len(), found[0].verdict), (1, Severity::Fail));
     }

@@ -4,7 +4,6 @@
 use super::DEFAULT;
 use crate::auth;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use gantry_model::digest::Digest;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -59,7 +58,7 @@ impl Entry {
 
     /// Returns the daemon address, or an empty string if none is set.
     pub fn address(&self) -> &str {
-        self.endpoints.get(ENDPOINT).map_or("", |endpoint| endpoint.text("Host"))
+        self.endpoints.get(ENDPOINT).and_then(|endpoint| endpoint["Host"].as_str()).unwrap_or_default()
     }
 
     /// Returns whether TLS certificate verification is disabled.

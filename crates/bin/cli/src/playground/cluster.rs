@@ -1,10 +1,12 @@
 //! Joins a playground's nodes into a cluster through the public API.
 
 use super::{Error, Node, Playground};
-use crate::client::{Call, Client};
+use crate::client::{Client, TypedEndpoint};
 use crate::host::Host;
+use gantry_api::swarm::{InitBody, JoinBody};
+use gantry_endpoints::docker::{InitSwarm, InspectSwarm, JoinSwarm, ListNodes, Ping};
 use gantry_model::error::chain;
-use serde_json::{Value, json};
+use gantry_model::node::NodeState;
 use std::time::{Duration, Instant};
 
 /// Maximum number of managers. Further nodes join as workers.
@@ -12,53 +14,47 @@ const MANAGERS: usize = 3;
 const PORT: u16 = gantry_model::ports::CLUSTER;
 /// Heartbeat period in nanoseconds. Playgrounds use a shorter period than Docker's default of 5 s to detect
 /// failed nodes sooner.
-const HEARTBEAT_NANOS: u64 = 2_000_000_000;
+const HEARTBEAT_NANOS: i64 = 2_000_000_000;
 
 /// Initializes the cluster on the first node and joins the others to it.
 pub(super) fn form(playground: &Playground, say: &dyn Fn(&str)) -> Result<(), Error> {
     let first = playground.node(1)?;
-    let init = json!({
-        "ListenAddr": format!("{}:{PORT}", first.address),
-        "AdvertiseAddr": format!("{}:{PORT}", first.address),
-        "DataPathAddr": first.address.to_string(),
-        "Spec": {"Dispatcher": {"HeartbeatPeriod": HEARTBEAT_NANOS}},
-    });
-    request(first, "initialize the cluster", || Call::post("/swarm/init").json(&init))?;
+    let (listen_addr, data_path_addr) = (format!("{}:{PORT}", first.address), first.address.to_string());
+    let mut body =
+        InitBody { advertise_addr: listen_addr.clone(), listen_addr, data_path_addr, ..InitBody::default() };
+    body.spec.dispatcher.heartbeat_period = HEARTBEAT_NANOS;
+    request(first, "initialize the cluster", InitSwarm { body })?;
     say(&format!("{} initialized the cluster", first.hostname));
-    let tokens = request(first, "read the join tokens", || Call::get("/swarm"))?["JoinTokens"].take();
+    let tokens = request(first, "read the join tokens", InspectSwarm {})?.join_tokens;
     for node in &playground.nodes[1..] {
-        let role = if node.number <= MANAGERS { "Manager" } else { "Worker" };
-        join(
-            node,
-            &[&format!("{}:{PORT}", first.address)],
-            tokens[role].as_str().unwrap_or_default(),
-            "active",
-        )?;
-        say(&format!("{} joined as {}", node.hostname, role.to_lowercase()));
+        let (role, token) =
+            if node.number <= MANAGERS { ("manager", &tokens.manager) } else { ("worker", &tokens.worker) };
+        join(node, &[&format!("{}:{PORT}", first.address)], token, "active")?;
+        say(&format!("{} joined as {role}", node.hostname));
     }
     wait_until_ready(playground)
 }
 
 /// Joins a node to the cluster of `managers`.
 pub(super) fn join(node: &Node, managers: &[&str], token: &str, availability: &str) -> Result<(), Error> {
-    let join = json!({
-        "ListenAddr": format!("{}:{PORT}", node.address),
-        "AdvertiseAddr": format!("{}:{PORT}", node.address),
-        "DataPathAddr": node.address.to_string(),
-        "RemoteAddrs": managers,
-        "JoinToken": token,
-        "Availability": availability,
-    });
-    request(node, "join the cluster", || Call::post("/swarm/join").json(&join)).map(drop)
+    let address = format!("{}:{PORT}", node.address);
+    let body = JoinBody {
+        listen_addr: address.clone(),
+        advertise_addr: address,
+        data_path_addr: node.address.to_string(),
+        remote_addrs: managers.iter().map(|it| (*it).to_owned()).collect(),
+        join_token: token.into(),
+        availability: availability.into(),
+    };
+    request(node, "join the cluster", JoinSwarm { body })
 }
 
 fn wait_until_ready(playground: &Playground) -> Result<(), Error> {
     let first = playground.node(1)?;
     let start = Instant::now();
     loop {
-        let nodes = request(first, "list the nodes", || Call::get("/nodes"))?;
-        let ready = |n: &Value| n["Status"]["State"] == "ready";
-        let count = nodes.as_array().map_or(0, |list| list.iter().filter(|n| ready(n)).count());
+        let nodes = request(first, "list the nodes", ListNodes::default())?;
+        let count = nodes.iter().filter(|node| node.status.state == NodeState::Ready).count();
         if count == playground.nodes.len() {
             return Ok(());
         }
@@ -96,7 +92,7 @@ pub(super) fn wait_for_answer(node: &Node, limit: Duration) -> Result<(), Error>
 /// Returns whether the daemon responds to a ping. Only the HTTP status is checked, because the response body
 /// is not JSON.
 fn answers_text(node: &Node) -> bool {
-    block_on(async { Client::new(Host::Unix(node.socket.clone())).send(Call::get("/_ping")).await.is_ok() })
+    block_on(async { Client::new(Host::Unix(node.socket.clone())).send(Ping {}).await.is_ok() })
 }
 
 fn daemon_error(node: &Node, reason: String) -> Error {
@@ -106,12 +102,15 @@ fn daemon_error(node: &Node, reason: String) -> Error {
     Error::Daemon { node: node.hostname.clone(), reason, log: node.log.clone(), tail }
 }
 
-fn request(
+fn request<E: TypedEndpoint + Send>(
     node: &Node,
     operation: &'static str,
-    call: impl Fn() -> Call + Send + Sync,
-) -> Result<Value, Error> {
-    let outcome = block_on(async { Client::new(Host::Unix(node.socket.clone())).json(call()).await });
+    endpoint: E,
+) -> Result<gantry_endpoints::Output<E>, Error>
+where
+    gantry_endpoints::Output<E>: Send,
+{
+    let outcome = block_on(async { Client::new(Host::Unix(node.socket.clone())).call(endpoint).await });
     outcome.map_err(|error| Error::Request { operation, node: node.hostname.clone(), reason: chain(&error) })
 }
 

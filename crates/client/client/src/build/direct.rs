@@ -115,7 +115,7 @@ pub async fn build(
     progress: &mut Progress<'_>,
     context: &Context,
 ) -> Result<BuildOutcome> {
-    let answer = match context.client.send(BuildLocal { body: order.clone() }.into()).await {
+    let answer = match context.client.stream(BuildLocal { body: order.clone() }).await {
         Err(Error::Daemon { status: 415, message, .. }) => {
             let (archives, writer) = archives(order, source, dirs, &message)?;
             let rest: Box<dyn AsyncRead + Send + Sync + Unpin> = match source {
@@ -126,7 +126,7 @@ pub async fn build(
             };
             let call =
                 Call::from(BuildFromArchives {}).stream(archives.chain(rest), "application/octet-stream");
-            let answer = context.client.send(call).await;
+            let answer = context.client.documents(call).await;
             writer.end().await?;
             answer
         }
@@ -143,7 +143,7 @@ pub async fn build(
         Err(Error::Daemon { message, .. }) => return Err(Error::Build(message)),
         answer => answer?,
     };
-    let last = follow(Documents::from_body(answer.into_body()), progress).await;
+    let last = follow(answer, progress).await;
     progress.report(Update::End);
     match last? {
         Some(BuildMessage::Image(image)) => Ok(BuildOutcome::Image(image)),

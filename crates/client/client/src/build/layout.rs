@@ -1,7 +1,6 @@
 //! Local OCI layout directories, which hold images or build caches as blobs plus an index.
 
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use gantry_model::digest::Digest;
 use serde_json::{Value, json};
 use std::io::{self, Read};
@@ -13,7 +12,11 @@ const NAME: &str = "org.opencontainers.image.ref.name";
 
 fn entries(dir: &Path) -> Vec<Value> {
     let text = std::fs::read(dir.join("index.json")).unwrap_or_default();
-    serde_json::from_slice::<Value>(&text).unwrap_or_default().list("manifests").to_vec()
+    manifests(&serde_json::from_slice(&text).unwrap_or_default())
+}
+
+fn manifests(index: &Value) -> Vec<Value> {
+    index["manifests"].as_array().cloned().unwrap_or_default()
 }
 
 /// Returns the digest of the index entry tagged `tag`.
@@ -55,11 +58,11 @@ pub fn write(archive: impl Read, dir: &Path) -> io::Result<()> {
             index = serde_json::from_reader(entry)?;
         }
     }
-    if index.list("manifests").is_empty() {
+    if manifests(&index).is_empty() {
         return Err(io::Error::other("the archive received from the daemon is not an OCI layout"));
     }
     let add = |entry: &Value| add(dir, entry, entry["annotations"][NAME].as_str().unwrap_or(TAG));
-    index.list("manifests").iter().try_for_each(add)
+    manifests(&index).iter().try_for_each(add)
 }
 
 /// Resolves `DIR[:TAG][@DIGEST]` to a directory and a digest. The tag is optional if the layout holds a

@@ -2,14 +2,14 @@
 //! documents.
 
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use futures_util::TryStreamExt;
+use gantry_api::progress::JsonMessage;
+use gantry_endpoints::Operation;
 use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::body::Incoming;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use std::io;
 use std::marker::PhantomData;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -99,8 +99,11 @@ pub async fn copy_raw(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite 
 }
 
 /// A streaming decoder for the JSON documents in a response.
-pub struct Documents<T = Value> {
+pub struct Documents<T> {
     body: Incoming,
+    /// The method and the path of the request.
+    name: String,
+    operation: &'static Operation,
     buffer: BytesMut,
     ended: bool,
     /// Whether the buffer is worth parsing. Parsing a large document after each frame takes quadratic time.
@@ -108,25 +111,28 @@ pub struct Documents<T = Value> {
     kind: PhantomData<fn() -> T>,
 }
 
-impl Documents {
-    /// Creates a decoder that yields untyped JSON values.
-    pub fn new(body: Incoming) -> Documents {
-        Documents::from_body(body)
-    }
-}
-
 impl<T: DeserializeOwned> Documents<T> {
-    /// Creates a decoder that yields values of type `T`.
-    pub fn from_body(body: Incoming) -> Documents<T> {
-        Documents { body, buffer: BytesMut::new(), ended: false, may_be_complete: false, kind: PhantomData }
+    pub(super) fn new(body: Incoming, name: String, operation: &'static Operation) -> Self {
+        Documents {
+            body,
+            name,
+            operation,
+            buffer: BytesMut::new(),
+            ended: false,
+            may_be_complete: false,
+            kind: PhantomData,
+        }
     }
 
     /// Returns the next document, or `None` at the end of the stream. This method is cancel safe.
     pub async fn next(&mut self) -> Result<Option<T>> {
         loop {
             if self.may_be_complete {
-                if let Some(document) = take_document(&mut self.buffer)? {
-                    return Ok(Some(document));
+                let taken = take_document(&mut self.buffer);
+                if let Some(document) =
+                    taken.map_err(|source| Error::Answer { operation: self.name.clone(), source })?
+                {
+                    return super::decode(&document, &self.name, self.operation).map(Some);
                 }
                 self.may_be_complete = false;
             }
@@ -160,25 +166,19 @@ impl<T: DeserializeOwned> Documents<T> {
     }
 }
 
-fn take_document<T: DeserializeOwned>(buffer: &mut BytesMut) -> Result<Option<T>> {
-    let mut documents = serde_json::Deserializer::from_slice(buffer).into_iter::<T>();
-    match documents.next() {
-        None => Ok(None),
-        Some(Ok(value)) => {
-            let used = documents.byte_offset();
-            buffer.advance(used);
-            Ok(Some(value))
-        }
-        Some(Err(error)) if error.is_eof() => Ok(None),
-        Some(Err(source)) => Err(Error::Answer { operation: "read the daemon's stream".into(), source }),
+fn take_document(buffer: &mut BytesMut) -> serde_json::Result<Option<BytesMut>> {
+    let mut documents = serde_json::Deserializer::from_slice(buffer).into_iter::<IgnoredAny>();
+    match (documents.next(), documents.byte_offset()) {
+        (Some(Ok(_)), used) => Ok(Some(buffer.split_to(used))),
+        (Some(Err(error)), _) if !error.is_eof() => Err(error),
+        _ => Ok(None),
     }
 }
 
 /// Returns the error text of a stream message, if it has one.
-pub fn error_of(message: &Value) -> Option<String> {
-    let text =
-        [message.text("errorDetail.message"), message.text("error")].into_iter().find(|t| !t.is_empty());
-    text.map(str::to_owned)
+pub fn error_of(message: &JsonMessage) -> Option<String> {
+    let detail = message.error_detail.as_ref().map(|it| &it.message);
+    detail.into_iter().chain(&message.error).find(|text| !text.is_empty()).cloned()
 }
 
 #[cfg(test)]
@@ -202,22 +202,20 @@ mod tests {
     #[test]
     fn documents_are_taken_one_by_one_and_may_be_cut_anywhere() {
         let mut buffer = BytesMut::from(&b"{\"a\":1}\r\n{\"b\""[..]);
-        let take = take_document::<Value>;
-        assert_eq!(take(&mut buffer).unwrap().unwrap()["a"], 1);
+        let take = take_document;
+        assert_eq!(take(&mut buffer).unwrap().unwrap(), r#"{"a":1}"#);
         assert!(take(&mut buffer).unwrap().is_none());
         buffer.extend_from_slice(b":2}");
-        assert_eq!(take(&mut buffer).unwrap().unwrap()["b"], 2);
+        assert_eq!(take(&mut buffer).unwrap().unwrap().trim_ascii(), br#"{"b":2}"#);
         buffer.extend_from_slice(b"nonsense");
         assert!(take(&mut buffer).is_err());
     }
 
     #[test]
     fn errors_in_the_stream_are_found() {
-        assert_eq!(
-            error_of(&serde_json::json!({"errorDetail": {"message": "a"}, "error": "b"})),
-            Some("a".into())
-        );
-        assert_eq!(error_of(&serde_json::json!({"error": "b"})), Some("b".into()));
-        assert_eq!(error_of(&serde_json::json!({"status": "ok"})), None);
+        let error = |text| error_of(&serde_json::from_str(text).unwrap());
+        assert_eq!(error(r#"{"errorDetail": {"message": "a"}, "error": "b"}"#), Some("a".into()));
+        assert_eq!(error(r#"{"error": "b"}"#), Some("b".into()));
+        assert_eq!(error(r#"{"status": "ok"}"#), None);
     }
 }

@@ -20,17 +20,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(45);
 pub struct Watch<'c, T>(BoxStream<'c, Result<T>>);
 
 impl Client {
-    /// Watches a Gantry-specific `GET` endpoint.
+    /// Watches a `GET` endpoint.
     pub fn watch<'c, E: TypedEndpoint>(&'c self, endpoint: E) -> Watch<'c, Output<E>>
     where
         Output<E>: Send + 'c,
     {
-        self.watch_json(endpoint.into())
-    }
-
-    /// Watches any `GET` request.
-    pub fn watch_json<'c, T: DeserializeOwned + Send + 'c>(&'c self, call: Call) -> Watch<'c, T> {
-        Watch::new(self, call, MAX_OUTAGE)
+        Watch::new(self, endpoint.into(), MAX_OUTAGE)
     }
 }
 
@@ -89,7 +84,7 @@ impl<T: DeserializeOwned> Connection<'_, T> {
                 }
                 _ if begun.elapsed() <= self.max_outage => {}
                 _ => {
-                    return Err(Error::Stream(format!("GET {}: the daemon does not answer", self.call.path)));
+                    return Err(Error::Stream(format!("{}: the daemon does not answer", self.call.name())));
                 }
             }
         }
@@ -101,8 +96,9 @@ impl<T: DeserializeOwned> Connection<'_, T> {
         }
         tokio::time::sleep_until(self.connect_at).await;
         self.connect_at = Instant::now() + RECONNECT_INTERVAL;
-        let (query, is_versioned) = (self.call.query.clone().flag("watch", true), self.call.is_versioned);
-        let response = self.client.send(Call { query, is_versioned, ..Call::get(&self.call.path) }).await?;
-        self.documents.insert(Documents::from_body(response.into_body())).next().await
+        let mut request = self.call.request.clone();
+        request.query.push(("watch", "1".to_owned()));
+        let call = Call { request, headers: Vec::new(), body: super::full(Vec::new()), ..self.call };
+        self.documents.insert(self.client.documents(call).await?).next().await
     }
 }

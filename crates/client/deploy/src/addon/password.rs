@@ -6,16 +6,15 @@
 
 use super::template::LOGIN;
 use super::{Deployment, await_plan, check_unchanged, deploy, inspect, project, start_plan, with_values};
-use crate::client::{Call, Query, segment};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::report;
 use gantry_compose::Variables;
 use gantry_endpoints::addons::InspectAddon;
+use gantry_endpoints::docker::{InspectService, UpdateService};
 use gantry_model::operation_status::{OperationState, OperationType};
+use gantry_model::service::Service;
 use gantry_resources::addon::{Addon, secret_name};
-use serde_json::Value;
 use std::time::Duration;
 
 const PLAN: &str = "set-logins";
@@ -73,16 +72,22 @@ async fn update_clients(name: &str, context: &Context) -> Result<()> {
         Vec::from_iter(addon.clients.into_iter().filter(|it| it.is_outdated).map(|it| it.service))
     };
     for client in outdated(inspect(name, context).await?) {
-        let path = format!("/services/{}", segment(&client));
-        let service: Value = context.client.get(&path).await?;
-        let mut spec = crate::project::read_spec(&service)?;
+        let Service { mut spec, version, .. } =
+            context.client.call(InspectService { id: client.clone() }).await?;
         // An update would run a job again.
         if spec.mode.is_job() {
             continue;
         }
         spec.task_template.force_update += 1;
-        let query = Query::new().set("version", service.int("Version.Index"));
-        context.client.execute(Call::post(format!("{path}/update")).query(query).json(&spec)).await?;
+        context
+            .client
+            .call(UpdateService {
+                id: client.clone(),
+                version: Some(version.index),
+                body: spec,
+                ..Default::default()
+            })
+            .await?;
         let is_last = |state| state != OperationState::Running;
         let ended = report::follow(OperationType::ServiceUpdate, &client, is_last, context).await?;
         if ended.state != OperationState::Succeeded {

@@ -4,11 +4,11 @@ use super::{
     Deployment, Update, await_plan, deploy, describe_new, inspect, print_binding, take_first_backups,
     template, update,
 };
-use crate::client::segment;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::removal;
 use gantry_compose::Variables;
+use gantry_endpoints::docker::InspectSecret;
 use gantry_endpoints::plans::{ControlPlan, RestoreBackup};
 use gantry_model::member::RecoverablePeriod;
 use gantry_model::operation_status::OperationState;
@@ -17,7 +17,6 @@ use gantry_resources::addon::{Addon, BACKUP, HA, secret_name};
 use gantry_resources::git_repository::PreviewData;
 use gantry_resources::removal::VolumePolicy;
 use jiff::Timestamp;
-use serde_json::Value;
 
 /// Describes a recoverable period.
 pub fn describe_period(RecoverablePeriod { from, until }: RecoverablePeriod) -> String {
@@ -73,7 +72,7 @@ pub async fn copy(
     let mut copy =
         describe_new(&source.template, name, &source.team, given, &source.parameters, context).await?;
     // A copy that fails is removed with its volumes, which must not be those of an earlier add-on.
-    if context.client.get::<Value>(format!("/secrets/{}", segment(&secret_name(name, "url")))).await.is_ok() {
+    if context.client.call(InspectSecret { id: secret_name(name, "url") }).await.is_ok() {
         return Err(Error::invalid(format!(
             "a removed add-on named {name} has left its data. Choose another name, or run `gantry addon rm --volumes \
              {name}`"

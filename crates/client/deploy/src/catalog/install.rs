@@ -4,13 +4,12 @@ use super::{Entry, Install};
 use crate::context::Context;
 use crate::deployment::IfRunning;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::template::object_name;
 use crate::up::{self, Options, Origin};
 use crate::{project, remote, routes};
 use gantry_compose::{LoadedProject, Project, Variables};
 use gantry_endpoints::applications::{IngressRoute, ListRoutes};
-use serde_json::Value;
+use gantry_model::service::Service;
 
 /// The label with the template's name, on an application's services. Unlike those of containers, their labels
 /// change without a restart.
@@ -55,7 +54,7 @@ async fn check_routes_are_free(project: &Project, context: &Context) -> Result<(
     let own = project::chosen(&project.name, &[], context).await?;
     let is_taken = |route: &IngressRoute| {
         wanted.iter().any(|it| it.eq_ignore_ascii_case(&route.route))
-            && own.iter().all(|service| service.text("Spec.Name") != route.service)
+            && own.iter().all(|service| service.spec.name != route.service)
     };
     all.into_iter().flatten().find(is_taken).map_or(Ok(()), |IngressRoute { route, service, .. }| {
         Err(Error::invalid(format!(
@@ -88,8 +87,7 @@ fn load(entry: &Entry, file: &str, name: &str, values: &Variables, context: &Con
 /// Returns the parameters of the application `name`. Fails if it was not installed from `entry`.
 async fn installed_values(entry: &Entry, name: &str, context: &Context) -> Result<Variables> {
     let template = entry.name.as_str();
-    let label =
-        |service: &Value, key: &str| service.at("Spec.Labels")[key].as_str().unwrap_or_default().to_owned();
+    let label = |service: &Service, key: &str| service.spec.labels.get(key).cloned().unwrap_or_default();
     match project::chosen(name, &[], context).await?.first() {
         None => Ok(Variables::default()),
         Some(service) if label(service, LABEL_TEMPLATE) == template => {

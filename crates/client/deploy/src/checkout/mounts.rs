@@ -4,19 +4,18 @@
 //! reaches all nodes and is kept for a rollback.
 
 use super::inputs::content_id;
-use crate::client::{Query, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::project;
 use gantry_client::build::{self, LocalDockerfile, Options, Source};
 use gantry_compose::Project;
 use gantry_compose::model::{ImageOptions, Mount, MountKind};
+use gantry_endpoints::docker::{InspectImage, TagImage};
 use gantry_endpoints::images::PullServiceImage;
 use gantry_endpoints::worker::Checkout;
 use gantry_model::digest::Digest;
 use gantry_model::service::LABEL_STACK;
 use gantry_model::team::TEAM_LABEL;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -80,8 +79,8 @@ pub(super) fn replace(
 }
 
 async fn has_content(image: &str, content_id: &str, context: &Context) -> bool {
-    let found: Result<Value> = context.client.get(format!("/images/{}/json", image_path(image))).await;
-    found.is_ok_and(|it| it["Config"]["Labels"][LABEL_CONTENT] == content_id)
+    let found = context.client.call(InspectImage { name: image.into(), indexes: false }).await;
+    found.is_ok_and(|it| it.config.labels.get(LABEL_CONTENT).is_some_and(|id| id == content_id))
 }
 
 /// Gives `name` to the image that a service mounts now, if that has the content. An earlier leader has built
@@ -90,7 +89,7 @@ async fn reuse(project: &Project, name: &str, content_id: &str, context: &Contex
     for service in project::services(&project.name, context).await? {
         let wanted = project.services.get(project::key(&service)).into_iter().flat_map(|it| &it.volumes);
         let targets = Vec::from_iter(wanted.filter(|it| it.source == name).map(|it| &it.target));
-        let spec = project::read_spec(&service)?;
+        let spec = &service.spec;
         let mut mounts = spec.task_template.mounts().iter();
         let Some(mount) = mounts.find(|it| it.r#type == "image" && targets.contains(&&it.target)) else {
             continue;
@@ -98,8 +97,8 @@ async fn reuse(project: &Project, name: &str, content_id: &str, context: &Contex
         // If no node has it any more, it is built again.
         drop(context.client.call(PullServiceImage { id: spec.name.clone() }).await);
         if has_content(&mount.source, content_id, context).await {
-            let path = format!("/images/{}/tag", image_path(&mount.source));
-            return context.client.post(path, Query::new().set("repo", name)).await.map(|()| true);
+            let request = TagImage { name: mount.source.clone(), repo: name.into(), tag: None };
+            return context.client.call(request).await.map(|()| true);
         }
     }
     Ok(false)

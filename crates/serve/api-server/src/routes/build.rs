@@ -1,7 +1,7 @@
 //! Build endpoints: the BuildKit protocol, the classic `POST /build`, and the build cache.
 
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, post};
+use crate::routing::Routes;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::Request;
@@ -13,6 +13,7 @@ use futures_util::StreamExt;
 use gantry_api::build::BuildBody;
 use gantry_api::error::ErrorKind;
 use gantry_api::progress::JsonMessage;
+use gantry_api::system::{BuildCacheRecord, CachesPruned};
 use gantry_api::time::{format, parse_bound};
 use gantry_auth::Principal;
 use gantry_auth::credentials::random;
@@ -22,6 +23,7 @@ use gantry_build_service::classic::{self, BuildParams, ContextSource};
 use gantry_build_service::local::{self, Source};
 use gantry_builder::{CacheRecord, PruneRequest, StorageLimits};
 use gantry_buildkit::{HttpBuildEvent, HttpBuildRequest, Server, SessionHandshake};
+use gantry_endpoints::docker;
 use gantry_endpoints::images::{BuildFromArchives, BuildLocal, BuilderInfo, InspectBuilder};
 use gantry_http_server::hijack::Hijack;
 use gantry_http_server::peer::PeerPid;
@@ -31,7 +33,7 @@ use gantry_telemetry::span::carried;
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc::unbounded_channel;
@@ -41,11 +43,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/grpc", post(grpc))
-        .route("/session", post(session))
-        .route("/build", post(build))
-        .route("/build/cancel", post(cancel))
-        .route("/build/prune", post(prune))
+        .raw_endpoint::<docker::ConnectToBuildKit, _>(grpc)
+        .raw_endpoint::<docker::OpenBuildSession, _>(session)
+        .raw_endpoint::<docker::BuildImage, _>(build)
+        .raw_endpoint::<docker::CancelBuild, _>(cancel)
+        .raw_endpoint::<docker::PruneBuildCache, _>(prune)
         .raw_endpoint::<BuildLocal, _>(build_local)
         .raw_endpoint::<BuildFromArchives, _>(build_sent)
         .endpoint(inspect_builder)
@@ -229,7 +231,7 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     principal.audit_event.is_about(operation.verb.as_str(), operation.kind.as_str(), "");
     // The cache is shared by all teams, so a team's `docker system prune` succeeds without pruning it.
     if !principal.may(&operation) && principal.permissions.reach(Verb::Delete, Kind::Container) {
-        return stream::json(&json!({ "CachesDeleted": null, "SpaceReclaimed": 0 }));
+        return stream::json(&CachesPruned::default());
     }
     principal.require(&operation)?;
     let filters = call.query.filters()?;
@@ -249,12 +251,12 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     let removed = cache::remove(&daemon.builds.node.builder, removal, &filter).await;
     let removed = removed.map_err(|error| ApiError::internal(error.whole()))?;
     let bytes: u64 = removed.iter().filter(|part| !part.is_shared).map(|part| part.size).sum();
-    let ids: Vec<&String> = removed.iter().map(|part| &part.id).collect();
-    stream::json(&json!({ "CachesDeleted": (!ids.is_empty()).then_some(ids), "SpaceReclaimed": bytes }))
+    let ids = Vec::from_iter(removed.iter().map(|part| part.id.clone()));
+    stream::json(&CachesPruned { caches_deleted: (!ids.is_empty()).then_some(ids), space_reclaimed: bytes })
 }
 
 /// Returns the build cache entries for `/system/df`.
-pub(super) async fn usage(daemon: &Daemon) -> Result<Vec<Value>, ApiError> {
+pub(super) async fn usage(daemon: &Daemon) -> Result<Vec<BuildCacheRecord>, ApiError> {
     let parts = daemon
         .builds
         .node
@@ -265,17 +267,17 @@ pub(super) async fn usage(daemon: &Daemon) -> Result<Vec<Value>, ApiError> {
     Ok(parts.iter().map(shown).collect())
 }
 
-fn shown(part: &CacheRecord) -> Value {
-    json!({
-        "ID": part.id,
-        "Type": word(part.kind),
-        "Description": part.description,
-        "InUse": part.is_busy,
-        "Shared": part.is_shared,
-        "Size": part.size,
-        "CreatedAt": format(part.created),
-        "LastUsedAt": format(part.used),
-        "UsageCount": part.uses,
-        "Parents": (!part.parents.is_empty()).then_some(&part.parents),
-    })
+fn shown(part: &CacheRecord) -> BuildCacheRecord {
+    BuildCacheRecord {
+        id: part.id.clone(),
+        r#type: word(part.kind).to_owned(),
+        description: part.description.clone(),
+        in_use: part.is_busy,
+        shared: part.is_shared,
+        size: part.size.cast_signed(),
+        created_at: format(part.created),
+        last_used_at: format(part.used),
+        usage_count: part.uses,
+        parents: (!part.parents.is_empty()).then(|| part.parents.clone()),
+    }
 }

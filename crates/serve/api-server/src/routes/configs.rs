@@ -1,43 +1,35 @@
 //! The `/configs` endpoints.
 
+use super::secrets::{FILTERS, matches};
 use super::swarm::version;
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
-use gantry_api::filters::Filters;
+use crate::routing::Routes;
 use gantry_auth::resource::Resource;
 use gantry_auth::{PinnedId, Principal, admission};
+use gantry_endpoints::docker;
 use gantry_http_server::{Json, Reply, RequestContext, stream};
-use gantry_model::secret::{Config, DataSpec};
+use gantry_model::secret::DataSpec;
 use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/configs", get(list))
-        .route("/configs/create", post(create))
-        .route("/configs/{id}", get(inspect).delete(remove))
-        .route("/configs/{id}/update", post(update))
+        .raw_endpoint::<docker::ListConfigs, _>(list)
+        .raw_endpoint::<docker::CreateConfig, _>(create)
+        .raw_endpoint::<docker::InspectConfig, _>(inspect)
+        .raw_endpoint::<docker::RemoveConfig, _>(remove)
+        .raw_endpoint::<docker::UpdateConfig, _>(update)
 }
-
-/// The filters that `GET /configs` accepts.
-const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let found = daemon.cluster.configs().await?;
     let wanted = found.iter().filter(|config| {
-        matches(&filters, config)
+        matches(&filters, config.id.as_str(), &config.spec)
             && principal.may(&Resource::data(Kind::Config, "", &config.spec).operation(Verb::Read))
     });
     stream::json(&wanted.collect::<Vec<_>>())
-}
-
-fn matches(filters: &Filters, config: &Config) -> bool {
-    filters.prefix("id", config.id.as_str())
-        && filters.prefix("name", &config.spec.name)
-        && filters.exact("names", &config.spec.name)
-        && filters.labels(&config.spec.labels)
 }
 
 async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {

@@ -13,19 +13,19 @@ mod view;
 mod volumes;
 
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, delete, get, post, put};
+use crate::routing::Routes;
 use axum::extract::Path;
-use gantry_api::config::{EndpointSettings, Invalid, RestartPolicy};
-use gantry_api::container::{ContainersPruned, CreateBody, CreateResponse, WarningsResponse};
+use gantry_api::config::{EndpointSettings, Invalid};
+use gantry_api::container::{ContainersPruned, CreateBody, CreateResponse, UpdateBody, WarningsResponse};
 use gantry_auth::resource::Resource;
 use gantry_auth::{PinnedId, Principal, admission};
+use gantry_endpoints::docker;
 use gantry_engine::{CreateRequest, UpdateRequest};
 use gantry_executor::LABEL_TASK_ID;
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
 use gantry_model::container::{ContainerStatus, ReadOnlyDepth, Resources, StopTimeout};
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 pub(super) use lifecycle::size as lifecycle_size;
@@ -37,33 +37,35 @@ const MAX_OPERATOR_STOP_TIMEOUT: i64 = 600;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/containers/json", get(list))
-        .route("/containers/create", post(create))
-        .route("/containers/prune", post(prune))
-        .route("/containers/{id}", delete(lifecycle::remove))
-        .route("/containers/{id}/{alias}", delete(lifecycle::remove_link))
-        .route("/containers/{id}/json", get(inspect))
-        .route("/containers/{id}/{alias}/json", get(inspect_link))
-        .route("/containers/{id}/update", post(update))
-        .route("/containers/{id}/rename", post(rename))
-        .route("/containers/{id}/start", post(lifecycle::start))
-        .route("/containers/{id}/stop", post(lifecycle::stop))
-        .route("/containers/{id}/restart", post(lifecycle::restart))
-        .route("/containers/{id}/kill", post(lifecycle::kill))
-        .route("/containers/{id}/pause", post(lifecycle::pause))
-        .route("/containers/{id}/unpause", post(lifecycle::unpause))
-        .route("/containers/{id}/wait", post(lifecycle::wait))
-        .route("/containers/{id}/resize", post(lifecycle::resize))
-        .route("/containers/{id}/attach", post(attach::attach))
-        .route("/containers/{id}/attach/ws", get(attach::websocket))
-        .route("/containers/{id}/logs", get(logs::logs))
-        .route("/containers/{id}/top", get(process::top))
-        .route("/containers/{id}/stats", get(process::stats))
-        .route("/containers/{id}/changes", get(archive::changes))
-        .route("/containers/{id}/export", get(archive::export))
+        .raw_endpoint::<docker::ListContainers, _>(list)
+        .raw_endpoint::<docker::CreateContainer, _>(create)
+        .raw_endpoint::<docker::PruneContainers, _>(prune)
+        .raw_endpoint::<docker::RemoveContainer, _>(lifecycle::remove)
+        .raw_endpoint::<docker::RemoveLink, _>(lifecycle::remove_link)
+        .raw_endpoint::<docker::InspectContainer, _>(inspect)
+        .raw_endpoint::<docker::InspectLink, _>(inspect_link)
+        .raw_endpoint::<docker::UpdateContainer, _>(update)
+        .raw_endpoint::<docker::RenameContainer, _>(rename)
+        .raw_endpoint::<docker::StartContainer, _>(lifecycle::start)
+        .raw_endpoint::<docker::StopContainer, _>(lifecycle::stop)
+        .raw_endpoint::<docker::RestartContainer, _>(lifecycle::restart)
+        .raw_endpoint::<docker::KillContainer, _>(lifecycle::kill)
+        .raw_endpoint::<docker::PauseContainer, _>(lifecycle::pause)
+        .raw_endpoint::<docker::UnpauseContainer, _>(lifecycle::unpause)
+        .raw_endpoint::<docker::WaitContainer, _>(lifecycle::wait)
+        .raw_endpoint::<docker::ResizeContainer, _>(lifecycle::resize)
+        .raw_endpoint::<docker::AttachContainer, _>(attach::attach)
+        .raw_endpoint::<docker::AttachWebSocket, _>(attach::websocket)
+        .raw_endpoint::<docker::ContainerLogs, _>(logs::logs)
+        .raw_endpoint::<docker::TopContainer, _>(process::top)
+        .raw_endpoint::<docker::ContainerStats, _>(process::stats)
+        .raw_endpoint::<docker::ContainerChanges, _>(archive::changes)
+        .raw_endpoint::<docker::ExportContainer, _>(archive::export)
         .endpoint(archive::bundle)
         .endpoint(pods::list)
-        .route("/containers/{id}/archive", put(archive::put).get(archive::get).head(archive::head))
+        .raw_endpoint::<docker::PutArchive, _>(archive::put)
+        .raw_endpoint::<docker::GetArchive, _>(archive::get)
+        .raw_endpoint::<docker::StatArchive, _>(archive::head)
 }
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
@@ -240,21 +242,6 @@ async fn rename(daemon: Shared, principal: Principal, PinnedId(id): PinnedId, ca
     daemon.engine.containers.rename(&id, name).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
-
-/// The body of a container update: resource limits, and optionally the restart policy and stop timeout.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, remote = "Self")]
-pub(super) struct UpdateBody {
-    #[serde(flatten, skip_deserializing)]
-    resources: Resources,
-    #[serde(rename = "RestartPolicy")]
-    restart_policy: Option<RestartPolicy>,
-    /// The stop timeout in seconds. A negative value means that the container is never killed.
-    #[serde(rename = "GantryStopTimeout")]
-    stop_timeout: Option<i64>,
-}
-
-gantry_model::flatten_fields!(UpdateBody: resources);
 
 async fn update(
     daemon: Shared,

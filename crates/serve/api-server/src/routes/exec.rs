@@ -2,13 +2,14 @@
 
 use super::containers::lifecycle_size;
 use crate::daemon::Shared;
-use crate::routing::{Params, Routes, get, post};
+use crate::routing::{Params, Routes};
 use axum::body::Body;
 use axum::extract::{FromRequest, Path, Request};
 use bytes::Bytes;
 use gantry_api::container::IdResponse;
 use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecProcess, ExecStartBody};
 use gantry_auth::{PinnedId, Principal};
+use gantry_endpoints::docker;
 use gantry_endpoints::node::OpenTerminal;
 use gantry_engine::error::Conflict;
 use gantry_engine::{ExecSpec, ExecStart, ExecView, Processes};
@@ -20,10 +21,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/containers/{id}/exec", post(create))
-        .route("/exec/{id}/start", post(start))
-        .route("/exec/{id}/resize", post(resize))
-        .route("/exec/{id}/json", get(inspect))
+        .raw_endpoint::<docker::CreateExec, _>(create)
+        .raw_endpoint::<docker::StartExec, _>(start)
+        .raw_endpoint::<docker::ResizeExec, _>(resize)
+        .raw_endpoint::<docker::InspectExec, _>(inspect)
         .raw_endpoint::<OpenTerminal, _>(terminal)
 }
 

@@ -4,13 +4,13 @@
 #[path = "../../tests/api/list.rs"]
 mod list;
 
-use super::containers::UpdateBody;
-use super::swarm::{InitBody, JoinBody, UnlockBody};
 use gantry_api::auth::AuthConfig;
 use gantry_api::config::{ContainerConfig, HostConfig, NetworkingConfig};
+use gantry_api::container::UpdateBody;
 use gantry_api::container::{ConnectBody, CreateBody};
 use gantry_api::exec::{ExecCreateBody, ExecStartBody};
 use gantry_api::network::NetworkCreateBody;
+use gantry_api::swarm::{InitBody, JoinBody, UnlockBody};
 use gantry_api::volume::VolumeCreateBody;
 use gantry_model::container::Resources;
 use gantry_model::json::fields::fields;

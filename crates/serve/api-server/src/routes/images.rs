@@ -16,7 +16,7 @@ mod verify;
 use super::volumes::{shown_user, unknown_users};
 use crate::daemon::{Daemon, Shared};
 use crate::routes::containers::STORAGE_DRIVER;
-use crate::routing::{Routes, any, get, post};
+use crate::routing::Routes;
 use axum::extract::{Path, Request};
 use gantry_api::container::GraphDriver;
 use gantry_api::image::{
@@ -25,6 +25,7 @@ use gantry_api::image::{
 use gantry_api::time::{self, parse_bound};
 use gantry_auth::Principal;
 use gantry_auth::admission::image as admission;
+use gantry_endpoints::docker;
 use gantry_engine::Event;
 use gantry_http_server::{ApiError, Reply, RequestContext, stream};
 use gantry_images::{ContainerUse, Image, PruneOptions, Pruned, Removed, Store};
@@ -38,15 +39,17 @@ use std::sync::Arc;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/images/json", get(list))
-        .route("/images/search", get(search::search))
-        .route("/images/create", post(transfer::create))
-        .route("/images/load", post(transfer::load))
-        .route("/images/get", get(transfer::save_many))
-        .route("/images/prune", post(prune))
-        .route("/images/{*rest}", any(by_name))
-        .route("/distribution/{*rest}", get(transfer::distribution))
-        .route("/commit", post(transfer::commit))
+        .raw_endpoint::<docker::ListImages, _>(list)
+        .raw_endpoint::<docker::SearchImages, _>(search::search)
+        .raw_endpoint::<docker::PullImage, _>(transfer::create)
+        .raw_endpoint::<docker::LoadImages, _>(transfer::load)
+        .raw_endpoint::<docker::SaveImages, _>(transfer::save_many)
+        .raw_endpoint::<docker::PruneImages, _>(prune)
+        .raw_endpoint::<docker::InspectImage, _>(by_name)
+        .raw_endpoint::<docker::TagImage, _>(by_name)
+        .raw_endpoint::<docker::RemoveImage, _>(by_name)
+        .raw_endpoint::<docker::InspectDistribution, _>(transfer::distribution)
+        .raw_endpoint::<docker::CommitContainer, _>(transfer::commit)
         .endpoint(distribution::list)
         .endpoint(distribution::pull)
         .endpoint(verify::verify)
@@ -192,15 +195,8 @@ async fn inspect(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
         Ok((image, manifests, indexes))
     })
     .await?;
-    let inspect = ImageInspect { manifests, ..view(&image, call) };
-    if !call.since(52) && indexes.is_none() {
-        return stream::json(&inspect);
-    }
-    let mut document = without_empty_fields(&inspect);
-    if let Some(indexes) = indexes {
-        document["GantryIndexes"] = serde_json::json!(indexes);
-    }
-    stream::json(&document)
+    let inspect = ImageInspect { manifests, indexes, ..view(&image, call) };
+    if call.since(52) { stream::json(&without_empty_fields(&inspect)) } else { stream::json(&inspect) }
 }
 
 /// Removes the empty fields that API 1.52 and later omit.
@@ -248,6 +244,7 @@ fn view(image: &Image, call: &RequestContext) -> ImageInspect {
         metadata: ImageMetadata { last_tag_time: time::format_or_never(image.record.tagged) },
         identity: manifests::identity(image).filter(|_| call.since(53)),
         manifests: None,
+        indexes: None,
     }
 }
 

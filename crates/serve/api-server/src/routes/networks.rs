@@ -4,7 +4,7 @@ mod status;
 
 use super::volumes::{shown_user, unknown_users};
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get, post};
+use crate::routing::Routes;
 use gantry_api::container::ConnectBody;
 use gantry_api::filters::Filters;
 use gantry_api::network::{
@@ -14,6 +14,7 @@ use gantry_api::time::parse_bound;
 use gantry_auth::admission::Admission;
 use gantry_auth::resource::Resource;
 use gantry_auth::{PinnedId, Principal, admission};
+use gantry_endpoints::docker;
 use gantry_engine::filter::NameFilter;
 use gantry_engine::{ContainerView, Event};
 use gantry_executor::LABEL_TASK_ID;
@@ -31,12 +32,13 @@ use std::sync::Arc;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/networks", get(list))
-        .route("/networks/create", post(create))
-        .route("/networks/prune", post(prune))
-        .route("/networks/{id}", get(inspect).delete(remove))
-        .route("/networks/{id}/connect", post(connect))
-        .route("/networks/{id}/disconnect", post(disconnect))
+        .raw_endpoint::<docker::ListNetworks, _>(list)
+        .raw_endpoint::<docker::CreateNetwork, _>(create)
+        .raw_endpoint::<docker::PruneNetworks, _>(prune)
+        .raw_endpoint::<docker::InspectNetwork, _>(inspect)
+        .raw_endpoint::<docker::RemoveNetwork, _>(remove)
+        .raw_endpoint::<docker::ConnectNetwork, _>(connect)
+        .raw_endpoint::<docker::DisconnectNetwork, _>(disconnect)
 }
 
 /// The filters that `GET /networks` accepts.

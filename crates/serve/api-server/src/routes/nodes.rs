@@ -2,25 +2,27 @@
 
 use super::swarm::version;
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
+use crate::routing::Routes;
 use axum::extract::Path;
 use gantry_api::filters::Filters;
+use gantry_api::swarm::{NodeDetails, Reserved, ResourceHolder};
 use gantry_auth::resource::sees_task;
 use gantry_auth::{Principal, forwarded_identity};
 use gantry_endpoints::cluster::ConnectToNode;
+use gantry_endpoints::docker;
 use gantry_http_server::{ApiError, Hijack, Json, Reply, RequestContext, stream};
 use gantry_model::node::{Availability, MANAGER_ELIGIBLE_LABEL, Node, NodeSpec};
 use gantry_model::task::Task;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
-use serde_json::json;
 use std::sync::Arc;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/nodes", get(list))
-        .route("/nodes/{id}", get(inspect).delete(remove))
-        .route("/nodes/{id}/update", post(update))
+        .raw_endpoint::<docker::ListNodes, _>(list)
+        .raw_endpoint::<docker::InspectNode, _>(inspect)
+        .raw_endpoint::<docker::RemoveNode, _>(remove)
+        .raw_endpoint::<docker::UpdateNode, _>(update)
         .raw_endpoint::<ConnectToNode, _>(connect)
 }
 
@@ -75,22 +77,28 @@ fn shown(mut node: Node) -> Node {
 
 async fn inspect(daemon: Shared, principal: Principal, Path(id): Path<String>) -> Reply {
     let (node, state) = (daemon.cluster.node(&id).await?, daemon.cluster.state().await?);
-    let mut shown = json!(shown(node.clone()));
-    shown["GantryReserved"] = json!(gantry_planner::reservation::reserved(&state, &node));
-    shown["GantryDiskCapacity"] = json!(node.disk_bytes().unwrap_or(0));
-    if node.description.resources.generic_resources.is_empty() {
-        return stream::json(&shown);
-    }
+    let gantry_planner::reservation::Reserved { nano_cpus, memory_bytes, disk_bytes, ports } =
+        gantry_planner::reservation::reserved(&state, &node);
     let holds = |task: &&Arc<Task>| {
         task.node_id == node.id && !task.status.state.is_terminal() && sees_task(&principal, &state, task)
     };
-    let holders = state.tasks().sorted().into_iter().filter(holds).flat_map(|task| {
-        task.assigned_generic_resources.iter().map(|one| {
-            json!({"Kind": one.kind(), "Value": one.value(), "TaskID": task.id, "Task": task.container_name()})
+    let holders = || {
+        state.tasks().sorted().into_iter().filter(holds).flat_map(|task| {
+            task.assigned_generic_resources.iter().map(|one| ResourceHolder {
+                kind: one.kind().to_owned(),
+                value: one.value(),
+                task_id: task.id.clone(),
+                task: task.container_name(),
+            })
         })
-    });
-    shown["GantryHolders"] = holders.collect();
-    stream::json(&shown)
+    };
+    let has_resources = !node.description.resources.generic_resources.is_empty();
+    stream::json(&NodeDetails {
+        reserved: Reserved { nano_cpus, memory_bytes, disk_bytes, ports },
+        disk_capacity: node.disk_bytes().unwrap_or(0),
+        holders: has_resources.then(|| holders().collect()),
+        node: shown(node.clone()),
+    })
 }
 
 async fn update(

@@ -2,10 +2,11 @@
 
 use super::images::transfer::{Lines, auth, parse};
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, any, get, post};
+use crate::routing::Routes;
 use axum::extract::{FromRequest, Path, Request};
 use gantry_api::progress::JsonMessage;
 use gantry_auth::Principal;
+use gantry_endpoints::docker;
 use gantry_engine::PluginSource;
 use gantry_http_server::progress::{self, ProgressSender};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
@@ -21,11 +22,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/plugins", get(list))
-        .route("/plugins/privileges", get(privileges))
-        .route("/plugins/pull", post(install))
-        .route("/plugins/create", post(create))
-        .route("/plugins/{*rest}", any(by_name))
+        .raw_endpoint::<docker::ListPlugins, _>(list)
+        .raw_endpoint::<docker::PluginPrivileges, _>(privileges)
+        .raw_endpoint::<docker::PullPlugin, _>(install)
+        .raw_endpoint::<docker::CreatePlugin, _>(create)
+        .raw_endpoint::<docker::InspectPlugin, _>(by_name)
+        .raw_endpoint::<docker::EnablePlugin, _>(by_name)
+        .raw_endpoint::<docker::RemovePlugin, _>(by_name)
 }
 
 /// Dispatches requests for a single plugin, whose name may contain slashes.

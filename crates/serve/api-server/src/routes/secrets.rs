@@ -3,12 +3,13 @@
 use super::swarm::version;
 use super::volumes::shown_user;
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
+use crate::routing::Routes;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gantry_api::filters::Filters;
 use gantry_auth::resource::Resource;
 use gantry_auth::{PinnedId, Principal, admission};
+use gantry_endpoints::docker;
 use gantry_executor::certificates::{TlsHosts, certificates};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
@@ -22,30 +23,31 @@ use serde_json::json;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/secrets", get(list))
-        .route("/secrets/create", post(create))
-        .route("/secrets/{id}", get(inspect).delete(remove))
-        .route("/secrets/{id}/update", post(update))
+        .raw_endpoint::<docker::ListSecrets, _>(list)
+        .raw_endpoint::<docker::CreateSecret, _>(create)
+        .raw_endpoint::<docker::InspectSecret, _>(inspect)
+        .raw_endpoint::<docker::RemoveSecret, _>(remove)
+        .raw_endpoint::<docker::UpdateSecret, _>(update)
 }
 
-/// The filters that `GET /secrets` accepts.
-const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
+/// The filters that `GET /secrets` and `GET /configs` accept.
+pub(super) const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let found = daemon.cluster.secrets().await?;
     let wanted = found.iter().filter(|secret| {
-        matches(&filters, secret)
+        matches(&filters, secret.id.as_str(), &secret.spec)
             && principal.may(&Resource::data(Kind::Secret, "", &secret.spec).operation(Verb::Read))
     });
     stream::json(&wanted.map(public).collect::<Vec<_>>())
 }
 
-fn matches(filters: &Filters, secret: &Secret) -> bool {
-    filters.prefix("id", secret.id.as_str())
-        && filters.prefix("name", &secret.spec.name)
-        && filters.exact("names", &secret.spec.name)
-        && filters.labels(&secret.spec.labels)
+pub(super) fn matches(filters: &Filters, id: &str, spec: &DataSpec) -> bool {
+    filters.prefix("id", id)
+        && filters.prefix("name", &spec.name)
+        && filters.exact("names", &spec.name)
+        && filters.labels(&spec.labels)
 }
 
 /// Returns a copy of the secret without its data, which the API never exposes.

@@ -16,13 +16,14 @@ pub(super) mod removal;
 use super::swarm::version;
 use super::tasks::log_stream;
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get, post};
+use crate::routing::Routes;
 use gantry_api::config::host_options;
 use gantry_api::filters::Filters;
 use gantry_auth::resource::{Resource, sees_service};
 use gantry_auth::{PinnedId, Principal, admission};
 use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
 use gantry_endpoints::applications::{AbortServiceUpdate, PromoteService, WaitUntilSettled};
+use gantry_endpoints::docker;
 use gantry_endpoints::internal::CheckTask;
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
 use gantry_model::container::Log;
@@ -38,11 +39,12 @@ use serde_json::json;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/services", get(list))
-        .route("/services/create", post(create))
-        .route("/services/{id}", get(inspect).delete(remove))
-        .route("/services/{id}/update", post(update))
-        .route("/services/{id}/logs", get(logs))
+        .raw_endpoint::<docker::ListServices, _>(list)
+        .raw_endpoint::<docker::CreateService, _>(create)
+        .raw_endpoint::<docker::InspectService, _>(inspect)
+        .raw_endpoint::<docker::RemoveService, _>(remove)
+        .raw_endpoint::<docker::UpdateService, _>(update)
+        .raw_endpoint::<docker::ServiceLogs, _>(logs)
         .raw_endpoint::<CheckTask, _>(preflight::answer)
         .endpoint(settled)
         .endpoint(promote)

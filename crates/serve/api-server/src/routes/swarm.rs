@@ -1,87 +1,32 @@
 //! The `/swarm` endpoints, which create, join, leave, inspect and update the cluster.
 
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get, post};
+use crate::routing::Routes;
+use gantry_api::swarm::{InitBody, JoinBody, SwarmView, UnlockBody};
 use gantry_auth::Principal;
-use gantry_cluster::{ClusterMode, InitRequest, JoinRequest, Rotate, StoreSpec};
+use gantry_cluster::{ClusterMode, InitRequest, JoinRequest, Rotate};
+use gantry_endpoints::docker;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::node::Availability;
-use gantry_model::nullable;
 use gantry_model::service::Version;
-use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
+use gantry_model::swarm::SwarmSpec;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/swarm", get(inspect))
-        .route("/swarm/init", post(init))
-        .route("/swarm/join", post(join))
-        .route("/swarm/leave", post(leave))
-        .route("/swarm/update", post(update))
-        .route("/swarm/unlockkey", get(unlock_key))
-        .route("/swarm/unlock", post(unlock))
+        .raw_endpoint::<docker::InspectSwarm, _>(inspect)
+        .raw_endpoint::<docker::InitSwarm, _>(init)
+        .raw_endpoint::<docker::JoinSwarm, _>(join)
+        .raw_endpoint::<docker::LeaveSwarm, _>(leave)
+        .raw_endpoint::<docker::UpdateSwarm, _>(update)
+        .raw_endpoint::<docker::GetUnlockKey, _>(unlock_key)
+        .raw_endpoint::<docker::UnlockSwarm, _>(unlock)
 }
 
-/// The body of `POST /swarm/init`.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct InitBody {
-    #[serde(deserialize_with = "nullable")]
-    listen_addr: String,
-    #[serde(deserialize_with = "nullable")]
-    advertise_addr: String,
-    #[serde(deserialize_with = "nullable")]
-    data_path_addr: String,
-    #[serde(deserialize_with = "nullable")]
-    data_path_port: u32,
-    #[serde(deserialize_with = "nullable")]
-    force_new_cluster: bool,
-    #[serde(deserialize_with = "nullable")]
-    spec: SwarmSpec,
-    #[serde(deserialize_with = "nullable")]
-    auto_lock_managers: bool,
-    availability: Option<AvailabilityParam>,
-    #[serde(deserialize_with = "nullable")]
-    default_addr_pool: Vec<String>,
-    #[serde(deserialize_with = "nullable")]
-    subnet_size: u32,
-    /// Whether to create a single-node cluster that does not listen on a port.
-    #[serde(rename = "GantryAlone", deserialize_with = "nullable")]
-    alone: bool,
-    /// Whether to encrypt all traffic between nodes.
-    #[serde(rename = "GantryEncrypt", deserialize_with = "nullable")]
-    encrypt: bool,
-    /// The storage backend for the cluster state.
-    #[serde(rename = "GantryStore", deserialize_with = "nullable")]
-    store: StoreSpec,
-}
-
-/// The body of `POST /swarm/join`.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct JoinBody {
-    #[serde(deserialize_with = "nullable")]
-    listen_addr: String,
-    #[serde(deserialize_with = "nullable")]
-    advertise_addr: String,
-    #[serde(deserialize_with = "nullable")]
-    data_path_addr: String,
-    #[serde(deserialize_with = "nullable")]
-    remote_addrs: Vec<String>,
-    #[serde(deserialize_with = "nullable")]
-    join_token: String,
-    availability: Option<AvailabilityParam>,
-}
-
-/// An unparsed node availability. An empty string means `active`.
-#[derive(Debug, Serialize, Deserialize)]
-struct AvailabilityParam(String);
-
-fn availability(word: Option<AvailabilityParam>) -> Result<Availability, ApiError> {
-    match word.as_ref().map_or("", |word| word.0.as_str()) {
+fn availability(word: &str) -> Result<Availability, ApiError> {
+    match word {
         "" | "active" => Ok(Availability::Active),
         "pause" => Ok(Availability::Pause),
         "drain" => Ok(Availability::Drain),
@@ -160,7 +105,7 @@ async fn init(daemon: Shared, principal: Principal, Json(body): Json<InitBody>) 
         force_new_cluster: body.force_new_cluster,
         auto_lock_managers: body.auto_lock_managers || body.spec.encryption_config.auto_lock_managers,
         spec: body.spec.with_defaults(),
-        availability: availability(body.availability)?,
+        availability: availability(&body.availability)?,
         reach: if body.alone { ClusterMode::SingleNode } else { ClusterMode::MultiNode },
         store: body.store,
     };
@@ -176,7 +121,7 @@ async fn join(daemon: Shared, Json(body): Json<JoinBody>) -> Reply {
         listen_addr: resolve(&body.listen_addr)?,
         advertise_addr: advertised(&daemon, &body.advertise_addr)?,
         data_path_addr: resolve(&body.data_path_addr)?,
-        availability: availability(body.availability)?,
+        availability: availability(&body.availability)?,
     };
     daemon.cluster.join(request).await?;
     stream::empty(StatusCode::OK)
@@ -185,15 +130,6 @@ async fn join(daemon: Shared, Json(body): Json<JoinBody>) -> Reply {
 async fn leave(daemon: Shared, call: RequestContext) -> Reply {
     daemon.cluster.leave(call.query.flag("force")).await?;
     stream::empty(StatusCode::OK)
-}
-
-/// The cluster object and its join tokens.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct SwarmView {
-    #[serde(flatten)]
-    cluster: ClusterObject,
-    join_tokens: JoinTokens,
 }
 
 async fn inspect(daemon: Shared) -> Reply {
@@ -222,15 +158,7 @@ pub(super) fn version(call: &RequestContext) -> Result<Version, ApiError> {
 
 async fn unlock_key(daemon: Shared) -> Reply {
     let key = daemon.cluster.unlock_key().await?;
-    stream::json(&serde_json::json!({ "UnlockKey": key }))
-}
-
-/// The body of `POST /swarm/unlock`.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct UnlockBody {
-    #[serde(deserialize_with = "nullable")]
-    unlock_key: String,
+    stream::json(&UnlockBody { unlock_key: key })
 }
 
 async fn unlock(daemon: Shared, Json(body): Json<UnlockBody>) -> Reply {

@@ -5,7 +5,7 @@ mod info;
 mod usage;
 
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
+use crate::routing::Routes;
 use axum::response::Response;
 use futures_util::StreamExt;
 use gantry_api::auth::{AuthConfig, AuthResponse};
@@ -14,6 +14,7 @@ use gantry_api::system::{Component, PlatformName, VersionResponse};
 use gantry_api::time::parse_bound;
 use gantry_api::version::{DOCKER_VERSION, MAX, MIN};
 use gantry_auth::Principal;
+use gantry_endpoints::docker;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::error::chain;
 use http::{HeaderMap, HeaderValue, header};
@@ -24,12 +25,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/_ping", get(ping))
-        .route("/version", get(version))
-        .route("/info", get(info::info))
-        .route("/events", get(events))
-        .route("/auth", post(login))
-        .route("/system/df", get(usage::disk_usage))
+        .raw_endpoint::<docker::Ping, _>(ping)
+        .raw_endpoint::<docker::GetVersion, _>(version)
+        .raw_endpoint::<docker::GetInfo, _>(info::info)
+        .raw_endpoint::<docker::Events, _>(events)
+        .raw_endpoint::<docker::CheckAuth, _>(login)
+        .raw_endpoint::<docker::GetDiskUsage, _>(usage::disk_usage)
 }
 
 async fn ping(daemon: Shared) -> Response {

@@ -2,7 +2,7 @@
 
 use super::containers::logs::{frame_or_raw, tail, timestamp};
 use crate::daemon::Shared;
-use crate::routing::{Routes, get};
+use crate::routing::Routes;
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -13,6 +13,7 @@ use gantry_api::time::parse_bound;
 use gantry_auth::resource::sees_task;
 use gantry_auth::{PinnedId, Principal};
 use gantry_cluster::{LogMessage, LogMessages, LogOptions, LogSource, public_task};
+use gantry_endpoints::docker;
 use gantry_http_server::hijack::frame_of;
 use gantry_http_server::{ApiError, Reply, RequestContext, stream};
 use gantry_model::id::ServiceId;
@@ -27,9 +28,9 @@ use std::sync::Arc;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/tasks", get(list))
-        .route("/tasks/{id}", get(inspect))
-        .route("/tasks/{id}/logs", get(logs))
+        .raw_endpoint::<docker::ListTasks, _>(list)
+        .raw_endpoint::<docker::InspectTask, _>(inspect)
+        .raw_endpoint::<docker::TaskLogs, _>(logs)
 }
 
 /// The filters that `GET /tasks` accepts.

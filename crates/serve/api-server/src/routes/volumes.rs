@@ -2,10 +2,11 @@
 
 use super::cluster_volumes;
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get, post};
+use crate::routing::Routes;
 use axum::extract::Path;
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumeUpdateBody, VolumesPruned};
 use gantry_auth::{Principal, admission};
+use gantry_endpoints::docker;
 use gantry_endpoints::node::{
     CloneVolume, CreateSnapshot, ListSnapshots, RemoveSnapshot, ResizeVolume, RestoreSnapshot, VolumeSnapshot,
 };
@@ -20,11 +21,13 @@ use http::StatusCode;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/volumes", get(list))
-        .route("/volumes/create", post(create))
-        .route("/volumes/prune", post(prune))
+        .raw_endpoint::<docker::ListVolumes, _>(list)
+        .raw_endpoint::<docker::CreateVolume, _>(create)
+        .raw_endpoint::<docker::PruneVolumes, _>(prune)
         // Plugin volume names may contain slashes.
-        .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
+        .raw_endpoint::<docker::InspectVolume, _>(inspect)
+        .raw_endpoint::<docker::RemoveVolume, _>(remove)
+        .raw_endpoint::<docker::UpdateVolume, _>(update)
         .endpoint(snapshots)
         .endpoint(create_snapshot)
         .endpoint(remove_snapshot)

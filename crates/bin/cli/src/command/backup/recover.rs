@@ -5,10 +5,10 @@ use crate::command::swarm::restore::Addresses;
 use crate::command::{operation, prompt, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::{table, units};
 use clap::Args;
 use gantry_deploy::project::if_in_cluster;
+use gantry_endpoints::docker::ListNodes;
 use gantry_endpoints::plans::{RecoverCluster, UpdateRecovery};
 use gantry_model::operation_status::OperationType;
 use gantry_resources::backup_config::BackupConfig;
@@ -16,7 +16,6 @@ use gantry_resources::recovery::{
     DisasterRecovery, NAME, RecoverRequest, RecoveredService, RecoveryPhase, RecoveryStatus, RecoveryUpdate,
 };
 use gantry_resources::{Resource, from_value};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -167,8 +166,14 @@ async fn ask_for_nodes(context: &Context) -> Result<()> {
             );
         }
         loop {
-            let nodes: Value = context.client.get("/nodes").await?;
-            let names = Vec::from_iter(nodes.list("").iter().map(|node| node.text("Description.Hostname")));
+            let names = Vec::from_iter(
+                context
+                    .client
+                    .call(ListNodes::default())
+                    .await?
+                    .into_iter()
+                    .map(|node| node.description.hostname),
+            );
             let new = prompt::line(&format!(
                 "Which node replaces {old}? [{}, or empty for later] ",
                 names.join(", ")

@@ -1,13 +1,14 @@
 //! Writes a built image to the `--output` destinations. The daemon produces the archives.
 
 use super::output::{ExportFormat, Output};
-use crate::client::{Call, Query, frames};
+use crate::client::frames;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::output_file::write_out;
 use crate::unpack::{Owners, unpack};
 use gantry_api::build::BuiltImage;
 use gantry_client::build::layout;
+use gantry_endpoints::docker::SaveImages;
 use std::io;
 use std::path::Path;
 use tokio_util::io::SyncIoBridge;
@@ -15,10 +16,14 @@ use tokio_util::io::SyncIoBridge;
 /// Exports the image to each destination.
 pub async fn export(image: &BuiltImage, outputs: &[Output], context: &Context) -> Result<()> {
     for Output { form, path, names } in outputs {
-        let mut query = Query::new().flag(if form.is_image() { "index" } else { "rootfs" }, true);
-        query = [&image.id].into_iter().chain(&image.others).fold(query, |query, id| query.set("names", id));
-        query = names.iter().fold(query, |query, name| query.set("as", name));
-        let archive = frames::reader(context.client.send(Call::get("/images/get").query(query)).await?);
+        let request = SaveImages {
+            names: [&image.id].into_iter().chain(&image.others).cloned().collect(),
+            new_names: names.clone(),
+            index: form.is_image(),
+            rootfs: !form.is_image(),
+            ..Default::default()
+        };
+        let archive = frames::reader(context.client.send(request).await?);
         let (form @ (ExportFormat::Layout | ExportFormat::Dir), Some(dir)) = (*form, path.clone()) else {
             if let Some(dir) = path.as_deref().and_then(Path::parent) {
                 std::fs::create_dir_all(dir).map_err(Error::io(format!("create {}", dir.display())))?;

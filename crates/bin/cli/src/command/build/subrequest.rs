@@ -1,11 +1,10 @@
 //! `--check` and `--call`: frontend subrequests, which analyze a Dockerfile without building it.
 
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::syntax;
 use crate::table;
 use gantry_model::build::Report;
-use serde_json::Value;
+use serde::Deserialize;
 
 /// A frontend subrequest and its output options.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,66 +54,104 @@ impl Subrequest {
         let Report { json, text, status } = report;
         let source =
             |source| Error::Answer { operation: format!("analyze the Dockerfile ({})", self.id), source };
-        let document: Value = serde_json::from_str(json).map_err(source)?;
+        // The list of subrequests is an array, and is shown as the daemon has formatted it.
+        let document =
+            if self.id == LIST { Document::default() } else { serde_json::from_str(json).map_err(source)? };
         if self.is_json {
             table::line(json.trim_end());
         } else {
             table::out(&self.shown(&document, text));
         }
-        if let Some(message) = document["buildError"]["message"].as_str() {
-            let line = document.pointer("/buildError/location/ranges/0/start/line");
-            let location = line.map(|line| format!(" (line {line})")).unwrap_or_default();
+        if let Some(BuildError { message, location }) = &document.build_error {
+            let location =
+                location.ranges.first().map(|it| format!(" (line {})", it.start.line)).unwrap_or_default();
             return Err(Error::Stream(format!("ERROR: {message}{location}")));
         }
         if self.ignores_status { Ok(()) } else { Error::exit((*status).into()) }
     }
 
-    fn shown(&self, document: &Value, text: &str) -> String {
+    fn shown(&self, document: &Document, text: &str) -> String {
         match self.id {
-            LINT => match document.list("warnings").len() {
+            LINT => match document.warnings.iter().flatten().count() {
                 0 => "Check complete, no warnings found.\n".to_owned(),
                 1 => format!("Check complete, 1 warning has been found!\n\n{text}"),
                 count => format!("Check complete, {count} warnings have been found!\n\n{text}"),
             },
             OUTLINE => outline(document),
             TARGETS => {
-                let row = |target: &Value| {
-                    let name = Some(target.text("name")).filter(|name| !name.is_empty()).unwrap_or("<none>");
-                    let mark = if target.flag("default") { " (default)" } else { "" };
-                    vec![format!("{name}{mark}"), target.text("description").to_owned()]
+                let row = |Entry { name, default, description, .. }: &Entry| {
+                    let name = if name.is_empty() { "<none>" } else { name };
+                    vec![format!("{name}{}", if *default { " (default)" } else { "" }), description.clone()]
                 };
-                section(&["TARGET", "DESCRIPTION"], document.list("targets").iter().map(row))
+                section(&["TARGET", "DESCRIPTION"], document.targets.iter().flatten().map(row))
             }
             _ => text.to_owned(),
         }
     }
 }
 
-/// Formats a target's build arguments, secrets, SSH agents and cache mounts as tables.
-fn outline(document: &Value) -> String {
-    let texts = |entry: &Value, fields: &[&str]| -> Vec<String> {
-        let field = |field: &&str| match entry.at(field) {
-            Value::Bool(true) => "yes".to_owned(),
-            _ => entry.text(field).to_owned(),
-        };
-        fields.iter().map(field).collect()
+/// BuildKit's result of a subrequest, as far as it is shown.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Document {
+    name: String,
+    warnings: Option<Vec<serde::de::IgnoredAny>>,
+    targets: Option<Vec<Entry>>,
+    args: Option<Vec<Entry>>,
+    secrets: Option<Vec<Entry>>,
+    ssh: Option<Vec<Entry>>,
+    cache: Option<Vec<Entry>>,
+    build_error: Option<BuildError>,
+}
+
+/// A target, argument, secret or mount.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Entry {
+    #[serde(alias = "ID")]
+    name: String,
+    value: String,
+    description: String,
+    default: bool,
+    required: bool,
+}
+
+#[derive(Deserialize)]
+struct BuildError {
+    message: String,
+    #[serde(default, deserialize_with = "gantry_model::nullable")]
+    location: Location,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Location {
+    ranges: Vec<Range>,
+}
+
+#[derive(Deserialize)]
+struct Range {
+    start: Position,
+}
+
+#[derive(Deserialize)]
+struct Position {
+    line: u64,
+}
+
+fn outline(document: &Document) -> String {
+    let required = |it: &Entry| vec![it.name.clone(), if it.required { "yes" } else { "" }.to_owned()];
+    let mut parts =
+        Vec::from_iter((!document.name.is_empty()).then(|| format!("TARGET: {}\n", document.name)));
+    let mut add = |entries: &Option<Vec<Entry>>, head: &[&str], row: fn(&Entry) -> Vec<String>| {
+        parts.extend(entries.iter().filter(|it| !it.is_empty()).map(|it| section(head, it.iter().map(row))));
     };
-    let mut parts = Vec::new();
-    let name = document.text("name");
-    if !name.is_empty() {
-        parts.push(format!("TARGET: {name}\n"));
-    }
-    for (list, head, fields) in [
-        ("args", &["BUILD ARG", "VALUE", "DESCRIPTION"][..], &["name", "value", "description"][..]),
-        ("secrets", &["SECRET", "REQUIRED"], &["name", "required"]),
-        ("ssh", &["SSH", "REQUIRED"], &["name", "required"]),
-        ("cache", &["CACHE MOUNT"], &["ID"]),
-    ] {
-        let entries = document.list(list);
-        if !entries.is_empty() {
-            parts.push(section(head, entries.iter().map(|entry| texts(entry, fields))));
-        }
-    }
+    add(&document.args, &["BUILD ARG", "VALUE", "DESCRIPTION"], |it| {
+        vec![it.name.clone(), it.value.clone(), it.description.clone()]
+    });
+    add(&document.secrets, &["SECRET", "REQUIRED"], required);
+    add(&document.ssh, &["SSH", "REQUIRED"], required);
+    add(&document.cache, &["CACHE MOUNT"], |it| vec![it.name.clone()]);
     parts.join("\n")
 }
 
@@ -144,16 +181,19 @@ mod tests {
 
     #[test]
     fn answers_are_printed_for_people() {
-        let shown = question("check").shown(&json!({"warnings": [{}, {}]}), "text\n");
+        let list = Report { json: r#"[{"name": "a"}]"#.into(), text: String::new(), status: 0 };
+        question("subrequests.describe").answer(&list).unwrap();
+        let parse = |json| serde_json::from_value(json).unwrap();
+        let shown = question("check").shown(&parse(json!({"warnings": [{}, {}]})), "text\n");
         assert_eq!(shown, "Check complete, 2 warnings have been found!\n\ntext\n");
         let document = json!({"name": "app", "args": [{"name": "V", "value": "1", "description": "version"}],
             "secrets": [{"name": "token", "required": true}], "ssh": [], "cache": null});
         let expected = "TARGET: app\n\nBUILD ARG   VALUE     DESCRIPTION\nV           1         version\n\n\
             SECRET    REQUIRED\ntoken     yes\n";
-        assert_eq!(question("outline").shown(&document, ""), expected);
+        assert_eq!(question("outline").shown(&parse(document), ""), expected);
         let document =
             json!({"targets": [{"name": "a"}, {"name": "", "default": true, "description": "all"}]});
         let expected = "TARGET             DESCRIPTION\na                  \n<none> (default)   all\n";
-        assert_eq!(question("targets").shown(&document, ""), expected);
+        assert_eq!(question("targets").shown(&parse(document), ""), expected);
     }
 }

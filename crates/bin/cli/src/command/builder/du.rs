@@ -1,14 +1,13 @@
 //! `gantry builder du`
 
-use crate::client::{Call, Query};
 use crate::command::system::df;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table::{self, ListOptions};
 use crate::units;
 use clap::Args;
-use serde_json::Value;
+use gantry_api::system::BuildCacheRecord;
+use gantry_endpoints::docker::GetDiskUsage;
 
 /// Arguments of `gantry builder du`.
 #[derive(Debug, Args)]
@@ -20,21 +19,20 @@ pub struct Arguments {
 
 /// Prints the build cache records and their disk usage.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let query = Query::new().set("type", "build-cache");
-    let usage: Value = context.client.json(Call::get("/system/df").query(query)).await?;
+    let usage = context.client.call(GetDiskUsage { kinds: vec!["build-cache".into()] }).await?;
     df::build_cache(&usage).print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
     if arguments.format.is_none() {
-        table::out(&totals(usage.list("BuildCache")));
+        table::out(&totals(&usage.build_cache.unwrap_or_default()));
     }
     Ok(())
 }
 
-fn totals(parts: &[Value]) -> String {
-    let sum = |is_meant: fn(&&Value) -> bool| -> String {
-        units::size4(parts.iter().filter(is_meant).map(|part| part.int("Size")).sum())
+fn totals(parts: &[BuildCacheRecord]) -> String {
+    let sum = |is_meant: fn(&&BuildCacheRecord) -> bool| -> String {
+        units::size4(parts.iter().filter(is_meant).map(|part| part.size).sum())
     };
     // Pruning does not free data that is shared with images.
-    let reclaimable = sum(|part| !part.flag("InUse") && !part.flag("Shared"));
+    let reclaimable = sum(|part| !part.in_use && !part.shared);
     format!("\nReclaimable: {reclaimable}\nTotal: {}\n", sum(|_| true))
 }
 
@@ -47,6 +45,9 @@ mod tests {
     fn only_parts_that_nobody_needs_are_reclaimable() {
         let parts =
             [json!({"Size": 5}), json!({"Size": 1, "InUse": true}), json!({"Size": 1000, "Shared": true})];
-        assert_eq!(totals(&parts), "\nReclaimable: 5B\nTotal: 1.006kB\n");
+        assert_eq!(
+            totals(&parts.map(|it| serde_json::from_value(it).unwrap())),
+            "\nReclaimable: 5B\nTotal: 1.006kB\n"
+        );
     }
 }

@@ -1,16 +1,14 @@
 //! `gantry secret create` and `gantry config create`
 
-use crate::client::Call;
 use crate::command::cluster_data::Data;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::{syntax, table};
 use clap::Args;
 use gantry_deploy::project::ensure_cluster;
+use gantry_endpoints::docker::{CreateConfig, CreateSecret};
 use gantry_model::secret::DataSpec;
 use gantry_model::service::LogDriver;
-use serde_json::Value;
 use std::io::{Read, stdin};
 
 /// Arguments of `gantry secret create` and `gantry config create`.
@@ -50,8 +48,10 @@ pub async fn run(arguments: Arguments, data: Data, context: &Context) -> Result<
         templating: arguments.template_driver.map(|name| LogDriver { name, ..LogDriver::default() }),
     };
     ensure_cluster(context).await?;
-    let answer: Value =
-        context.client.json(Call::post(format!("{}/create", data.path())).json(&spec)).await?;
-    table::line(answer.text("ID"));
+    let created = match data {
+        Data::Secret => context.client.call(CreateSecret { body: spec }).await?,
+        Data::Config => context.client.call(CreateConfig { body: spec }).await?,
+    };
+    table::line(&created.id);
     Ok(())
 }

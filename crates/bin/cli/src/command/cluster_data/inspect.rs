@@ -4,11 +4,8 @@ use crate::command::cluster_data::Data;
 use crate::command::inspect::{self, Kind, KindArgs};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::{table, units};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use serde_json::Value;
+use gantry_api::swarm::DataObject;
 
 /// Prints secrets or configs as JSON, or in human-readable form with `--pretty`.
 pub async fn run(arguments: KindArgs, data: Data, context: &Context) -> Result<()> {
@@ -20,27 +17,27 @@ pub async fn run(arguments: KindArgs, data: Data, context: &Context) -> Result<(
         return inspect::typed(arguments, kind, context).await;
     }
     for name in &arguments.names {
-        let object = inspect::object(kind, name, false, context).await?;
+        let object = context.client.parse(inspect::request(kind, name, false)).await?;
         table::out(&pretty(&object));
     }
     Ok(())
 }
 
 /// Formats an object for `--pretty`. Only configs include their data.
-fn pretty(object: &Value) -> String {
+fn pretty(object: &DataObject) -> String {
     let mut out = String::new();
     let mut line = |label: &str, value: &str| out.push_str(&format!("{:<20}{value}\n", format!("{label}:")));
-    line("ID", object.text("ID"));
-    line("Name", object.text("Spec.Name"));
-    for (key, value) in object.pairs("Spec.Labels") {
-        line("Label", &format!("{key}={}", value.as_str().unwrap_or_default()));
+    line("ID", &object.id);
+    line("Name", &object.spec.name);
+    for (key, value) in &object.spec.labels {
+        line("Label", &format!("{key}={value}"));
     }
-    if !object.text("Spec.Driver.Name").is_empty() {
-        line("Driver", object.text("Spec.Driver.Name"));
+    if let Some(driver) = &object.spec.driver {
+        line("Driver", &driver.name);
     }
-    line("Created at", &units::precise_stamp(object.text("CreatedAt")));
-    line("Updated at", &units::precise_stamp(object.text("UpdatedAt")));
-    if let Ok(content) = BASE64_STANDARD.decode(object.text("Spec.Data"))
+    line("Created at", &units::precise_stamp(&object.created_at));
+    line("Updated at", &units::precise_stamp(&object.updated_at));
+    if let Some(content) = object.spec.content()
         && !content.is_empty()
     {
         out.push_str(&format!("Data:\n{}\n", String::from_utf8_lossy(&content)));
@@ -55,8 +52,13 @@ mod tests {
 
     #[test]
     fn a_config_shows_its_content() {
-        let text = pretty(&json!({"ID": "x", "Spec": {"Name": "c", "Labels": {"a": "b"}, "Data": "dm0="},
-            "CreatedAt": "2026-11-21T08:47:03.5Z"}));
+        let text = pretty(
+            &serde_json::from_value(
+                json!({"ID": "x", "Spec": {"Name": "c", "Labels": {"a": "b"}, "Data": "dm0="},
+            "CreatedAt": "2026-11-21T08:47:03.5Z"}),
+            )
+            .unwrap(),
+        );
         assert!(text.contains("Name:               c\n") && text.ends_with("Data:\nvm\n"), "{text}");
         assert!(text.contains("a=b") && text.contains("2026-11-21 08:47:03.5 +0000 UTC"), "{text}");
     }

@@ -1,12 +1,10 @@
 //! Pins service images to their current registry digests for reproducible deployments.
 
-use crate::client::{Call, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use gantry_compose::{Project, Service};
+use gantry_endpoints::docker::InspectDistribution;
 use gantry_model::reference::Reference;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Resolves each service's image tag and appends the digest.
@@ -24,12 +22,12 @@ pub async fn pin(project: &mut Project, context: &Context) -> Result<()> {
             continue;
         }
         if !known.contains_key(image) {
-            let call = Call::get(format!("/distribution/{}/json", image_path(image)));
-            let call = call.header_option("X-Registry-Auth", context.config()?.header_for(image)?);
-            let found = context.client.json::<Value>(call).await;
+            let auth = context.config()?.header_for(image)?;
+            let found =
+                context.client.call_with_auth(InspectDistribution { name: image.clone() }, auth).await;
             let found =
                 found.map_err(|error| error.about(&format!("services.{key}: failed to resolve {image}")))?;
-            let whole = format!("{}@{}", reference.with_default_tag(), found.text("Descriptor.digest"));
+            let whole = format!("{}@{}", reference.with_default_tag(), found.descriptor.digest);
             known.insert(image.clone(), whole);
         }
         *field = known.get(image).cloned().unwrap_or_default();

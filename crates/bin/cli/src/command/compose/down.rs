@@ -2,7 +2,6 @@
 
 use super::containers::Nodes;
 use super::{Files, images, provider};
-use crate::client::{Call, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
@@ -11,6 +10,7 @@ use gantry_compose::Project;
 use gantry_deploy::deployment::IfRunning;
 use gantry_deploy::removal::{self, Options};
 use gantry_deploy::report::Report;
+use gantry_endpoints::docker::RemoveImage;
 use gantry_resources::removal::VolumePolicy;
 use std::collections::BTreeSet;
 
@@ -94,7 +94,7 @@ async fn remove_images(project: &Project, all: bool, report: &mut Report, contex
     let names: BTreeSet<String> = services.map(|(key, _)| images::name(project, key)).collect();
     for node in Nodes::all(context).await? {
         for name in &names {
-            match node.client.execute(Call::delete(format!("/images/{}", image_path(name)))).await {
+            match node.client.call(RemoveImage { name: name.clone(), ..Default::default() }).await {
                 Err(error) if error.is_not_found() => {}
                 Err(error @ Error::Daemon { status: 409, .. }) => {
                     message!("image {name} was not removed: {}", error.sentence());

@@ -6,13 +6,13 @@ use super::containers::{self, Nodes};
 use crate::command::system::events::{follow, query, sentence, time};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use futures_util::future::try_join_all;
+use gantry_api::event::EventMessage;
 use gantry_compose::application::LABEL_SERVICE;
 use jiff::tz::TimeZone;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 
 /// Arguments of `gantry compose events`.
@@ -37,13 +37,10 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let name = files.name(context).await?;
     let filters = [containers::filters(&name).as_slice(), &["type=container".to_owned()]].concat();
     let query = query(arguments.since.as_deref(), arguments.until.as_deref(), &filters)?;
-    let print = |event: &Value| {
-        let all = event.pairs("Actor.Attributes");
-        let all: BTreeMap<&str, &str> =
-            all.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default())).collect();
-        let service = all.get(LABEL_SERVICE).copied().unwrap_or_default();
+    let print = |event: &EventMessage| {
+        let service = event.actor.attributes.get(LABEL_SERVICE).map_or("", String::as_str);
         if arguments.services.is_empty() || arguments.services.iter().any(|wanted| wanted == service) {
-            table::line(&shown(event, service, &all, arguments.json));
+            table::line(&shown(event, service, arguments.json));
         }
         Ok(())
     };
@@ -51,19 +48,19 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     try_join_all(nodes.iter().map(|node| follow(query.clone(), print, node))).await.map(drop)
 }
 
-fn shown(event: &Value, service: &str, all: &BTreeMap<&str, &str>, as_json: bool) -> String {
+fn shown(event: &EventMessage, service: &str, as_json: bool) -> String {
     let is_own = |key: &str| !key.starts_with("com.docker.compose.");
-    let attributes = all.iter().map(|(key, value)| (*key, *value)).filter(|(key, _)| is_own(key));
+    let attributes = event.actor.attributes.iter().filter(|(key, _)| is_own(key));
     let time = time(event).unwrap_or_default().to_zoned_datetime(TimeZone::system());
     if !as_json {
         return sentence(&time.strftime("%Y-%m-%d %H:%M:%S%.6f").to_string(), event, attributes);
     }
     json!({
         "time": time.strftime("%Y-%m-%dT%H:%M:%S%.f%:z").to_string(),
-        "type": event.text("Type"),
+        "type": event.r#type,
         "service": service,
-        "id": event.text("Actor.ID"),
-        "action": event.text("Action"),
+        "id": event.actor.id,
+        "action": event.action,
         "attributes": attributes.collect::<BTreeMap<_, _>>(),
     })
     .to_string()

@@ -1,15 +1,16 @@
 //! `gantry compose ls`: lists the cluster's applications.
 
 use super::project::key;
-use crate::client::{Call, Query};
+use crate::client::parse_filters;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use clap::Args;
 use gantry_compose::application::LABEL_STACK;
 use gantry_deploy::labels::LABEL_FILES;
-use serde_json::{Value, json};
+use gantry_endpoints::docker::ListServices;
+use gantry_model::service::{Service, ServiceStatus};
+use serde_json::json;
 use std::collections::BTreeMap;
 
 /// Arguments of `gantry compose ls`.
@@ -36,17 +37,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         filter.strip_prefix("name=").map(str::to_owned).ok_or_else(bad)
     };
     let parts = arguments.filter.iter().map(part).collect::<Result<Vec<_>>>()?;
-    let query = Query::new().filters(&[format!("label={LABEL_STACK}")])?.set("status", "true");
-    let services: Value = match context.client.json(Call::get("/services").query(query)).await {
+    let request = ListServices { filters: parse_filters(&[format!("label={LABEL_STACK}")])?, status: true };
+    let services = match context.client.call(request).await {
         // This node never ran an application.
-        Err(Error::Daemon { status: 503, .. }) => Value::Null,
+        Err(Error::Daemon { status: 503, .. }) => Vec::new(),
         other => other?,
     };
-    let mut applications: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
-    for service in services.list("") {
-        let labels = service.at("Spec.Labels");
+    let mut applications: BTreeMap<&str, Vec<&Service>> = BTreeMap::new();
+    for service in &services {
         applications
-            .entry(labels.get(LABEL_STACK).and_then(Value::as_str).unwrap_or_default())
+            .entry(service.spec.labels.get(LABEL_STACK).map_or("", String::as_str))
             .or_default()
             .push(service);
     }
@@ -72,15 +72,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
-fn config_files<'a>(services: &[&'a Value]) -> &'a str {
-    services
-        .iter()
-        .find_map(|service| service.at("Spec.Labels").get(LABEL_FILES)?.as_str())
-        .unwrap_or_default()
+fn config_files<'a>(services: &[&'a Service]) -> &'a str {
+    services.iter().find_map(|service| service.spec.labels.get(LABEL_FILES)).map_or("", String::as_str)
 }
 
 /// Prints one array as Docker Compose does, with a status such as `exited(1), running(2)`.
-async fn print_json(applications: &BTreeMap<&str, Vec<&Value>>, all: bool, context: &Context) -> Result<()> {
+async fn print_json(
+    applications: &BTreeMap<&str, Vec<&Service>>,
+    all: bool,
+    context: &Context,
+) -> Result<()> {
     let mut current = super::containers::current(&[format!("label={LABEL_STACK}")], context).await?;
     current.retain(|(it, _)| all || matches!(it.state.as_str(), "running" | "paused" | "restarting"));
     let mut entries = Vec::new();
@@ -98,17 +99,18 @@ async fn print_json(applications: &BTreeMap<&str, Vec<&Value>>, all: bool, conte
             );
         }
     }
-    table::line(&Value::Array(entries).to_string());
+    table::line(&json!(entries).to_string());
     Ok(())
 }
 
 /// Formats the running and desired container counts. Finished containers are counted separately.
-fn containers(services: &[&Value]) -> String {
-    let sum =
-        |field: &str| services.iter().map(|service| service.at("ServiceStatus").int(field)).sum::<i64>();
-    let (running, desired) = (sum("RunningTasks"), sum("DesiredTasks"));
-    match sum("GantryFinishedTasks") {
+fn containers(services: &[&Service]) -> String {
+    let sum = |count: fn(&ServiceStatus) -> u64| {
+        services.iter().flat_map(|it| &it.service_status).map(count).sum::<u64>()
+    };
+    let (running, desired) = (sum(|it| it.running_tasks), sum(|it| it.desired_tasks));
+    match sum(|it| it.finished_tasks) {
         0 => format!("{running}/{desired}"),
-        finished => format!("{running}/{} ({finished} done)", desired - finished),
+        finished => format!("{running}/{} ({finished} done)", desired.saturating_sub(finished)),
     }
 }

@@ -5,18 +5,20 @@
 
 use super::containers::Nodes;
 use super::{Files, project};
-use crate::client::{Call, Query, frames, segment};
+use crate::client::frames;
 use crate::command::service::converge::is_current;
 use crate::command::service::log_search::{self, Selection};
 use crate::command::service::logs::Lines;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::units;
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use gantry_api::container::ContainerInspect;
+use gantry_deploy::containers::container_id;
+use gantry_endpoints::docker::{ContainerLogs, InspectContainer};
 use gantry_endpoints::logs::{LogSource, SearchLogs};
-use serde_json::Value;
+use gantry_model::task::{Task, TaskState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
@@ -70,7 +72,7 @@ struct Writer {
     has_next_run: bool,
     /// Whether the container's task is running, as far as the managers know.
     is_running: bool,
-    order: (String, i64, String),
+    order: (String, u64, Option<gantry_model::time::Time>),
 }
 
 /// Prints the logs of the selected services.
@@ -182,43 +184,41 @@ pub async fn until<T>(
 /// creation time.
 async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result<Vec<Writer>> {
     let chosen = project::chosen(name, &arguments.services, context).await?;
-    let tasks: Value = context.client.json(Call::get("/tasks").query(project::of_application(name)?)).await?;
-    let mut tasks: Vec<&Value> =
-        tasks.list("").iter().filter(|task| !container_id(task).is_empty()).collect();
-    tasks.sort_by_key(|task| (container_id(task), task.text("CreatedAt")));
-    let has_written = |task: &&Value| match task.text("Status.State") {
-        "ready" | "preparing" | "accepted" => false,
+    let mut tasks = project::tasks(name, context).await?;
+    tasks.retain(|task| task.container_id().is_some());
+    tasks.sort_by_key(|task| (task.container_id().cloned(), task.created_at));
+    let has_written = |task: &Task| match task.status.state {
+        TaskState::Ready | TaskState::Preparing | TaskState::Accepted => false,
         // The log stream of a container that has not started yet would end immediately.
-        "starting" => !task.text("Status.GantryCondition").is_empty(),
+        TaskState::Starting => task.status.condition.is_some(),
         _ => true,
     };
-    let writer = |all: &[&Value]| {
-        let (task, runs) = (*all.last()?, &all[..=all.iter().rposition(has_written)?]);
-        let service = chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"))?;
+    let writer = |all: &[Task]| {
+        let (task, runs) = (all.last()?, &all[..=all.iter().rposition(has_written)?]);
+        let service = chosen.iter().find(|service| service.id == task.service_id)?;
+        let container = &service.spec.task_template.container_spec;
         // A replica that has moved to another node has left its log in another container.
-        let is_same = task.at("Spec.ContainerSpec") == service.at("Spec.TaskTemplate.ContainerSpec");
-        let is_meant = arguments.index.is_none_or(|index| i64::try_from(index) == Ok(task.int("Slot")));
+        let is_same = task.spec.container_spec == *container;
+        let is_meant = arguments.index.is_none_or(|index| index == task.slot);
         let key = project::key(service);
-        let run = |task: &&Value| (task.text("ID").to_owned(), task.text("Status.Timestamp").to_owned());
+        let run = |task: &Task| {
+            (task.id.to_string(), task.status.timestamp.map(|it| it.to_string()).unwrap_or_default())
+        };
         (is_meant && (is_same || is_current(task, service))).then(|| Writer {
             id: container_id(task).to_owned(),
-            node: task.text("NodeID").to_owned(),
-            name: format!("{key}-{}", task.int("Slot")),
-            has_terminal: service.flag("Spec.TaskTemplate.ContainerSpec.TTY"),
+            node: task.node_id.to_string(),
+            name: format!("{key}-{}", task.slot),
+            has_terminal: container.as_ref().is_some_and(|it| it.tty),
             runs: runs.iter().map(run).collect(),
             has_next_run: runs.len() < all.len(),
-            is_running: task.text("Status.State") == "running",
-            order: (key.to_owned(), task.int("Slot"), task.text("CreatedAt").to_owned()),
+            is_running: task.status.state == TaskState::Running,
+            order: (key.to_owned(), task.slot, task.created_at),
         })
     };
     let containers = tasks.chunk_by(|a, b| container_id(a) == container_id(b));
     let mut writers: Vec<Writer> = containers.filter_map(writer).collect();
     writers.sort_by(|a, b| a.order.cmp(&b.order));
     Ok(writers)
-}
-
-fn container_id(task: &Value) -> &str {
-    task.text("Status.ContainerStatus.ContainerID")
 }
 
 /// When a container last started and last exited, by the clock of its node.
@@ -229,12 +229,11 @@ struct Run {
 
 /// Returns `None` if the container's node cannot tell, or another task has taken the container over.
 async fn last_run(writer: &Writer, nodes: &Nodes) -> Option<Run> {
-    let path = format!("/containers/{}/json", segment(&writer.id));
-    let container: Value = nodes.at(&writer.node).client.get(&path).await.ok()?;
-    let task = container.at("Config.Labels").get("com.docker.swarm.task.id")?;
+    let request = InspectContainer { id: writer.id.clone(), size: false };
+    let ContainerInspect { config, state, .. } = nodes.at(&writer.node).client.call(request).await.ok()?;
+    let task = config.labels.get("com.docker.swarm.task.id")?;
     writer.runs.last().filter(|(id, _)| task == id)?;
-    let time = |field| container.text(field).parse().ok();
-    Some(Run { started_at: time("State.StartedAt")?, finished_at: time("State.FinishedAt")? })
+    Some(Run { started_at: state.started_at.parse().ok()?, finished_at: state.finished_at.parse().ok()? })
 }
 
 /// Follows a container's log, or all of it after `resume_at`.
@@ -248,15 +247,17 @@ async fn print(
     let (selection, pattern) = (&arguments.selection, arguments.selection.pattern()?);
     // The next run gets a stream of its own.
     let end = writer.runs.last().filter(|_| writer.has_next_run).map(|it| it.1.as_str());
-    let query = Query::new()
-        .set("stdout", 1)
-        .set("stderr", 1)
-        .set("tail", if resume_at.is_some() { "all" } else { &selection.tail })
-        .option("since", log_search::time(resume_at.as_deref().or(selection.since.as_deref()))?)
-        .option("until", log_search::time(selection.until.as_deref().or(end))?)
-        .flag("timestamps", selection.timestamps)
-        .flag("follow", true);
-    let call = Call::get(format!("/containers/{}/logs", segment(&writer.id))).query(query);
+    let call = ContainerLogs {
+        id: writer.id.clone(),
+        stdout: true,
+        stderr: true,
+        tail: Some(if resume_at.is_some() { "all" } else { &selection.tail }.to_owned()),
+        since: log_search::time(resume_at.as_deref().or(selection.since.as_deref()))?,
+        until: log_search::time(selection.until.as_deref().or(end))?,
+        timestamps: selection.timestamps,
+        follow: true,
+        details: false,
+    };
     let answer = match nodes.at(&writer.node).client.send(call).await {
         // The container has been removed since it was listed.
         Err(error) if error.is_not_found() => return Ok(()),

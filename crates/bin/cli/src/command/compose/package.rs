@@ -7,7 +7,7 @@
 use super::images::ImageOptions;
 use super::local_host::LocalHost;
 use super::{Files, images, single_container, up};
-use crate::client::{Call, Query, frames};
+use crate::client::frames;
 use crate::command::image::{load, with_tag};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -18,6 +18,7 @@ use clap::Args;
 use gantry_compose::model::MountKind;
 use gantry_compose::{Host, Project, ReadError, Variables};
 use gantry_deploy::up::Options;
+use gantry_endpoints::docker::SaveImages;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read, Write};
@@ -99,8 +100,9 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     let names: BTreeSet<String> =
         project.services.keys().map(|key| images::name(&project, key)).chain(mounted).collect();
     // Without a tag, `save` would include every tag, even those of earlier releases.
-    let query = names.iter().fold(Query::new(), |query, name| query.set("names", with_tag(name)));
-    let answer = context.client.send(Call::get("/images/get").query(query)).await?;
+    let request =
+        SaveImages { names: names.iter().map(|name| with_tag(name)).collect(), ..Default::default() };
+    let answer = context.client.send(request).await?;
     let images = frames::reader(answer);
     tokio::select! {
         written = write_out(AsyncReadExt::chain(Cursor::new(packed), images), Some(&output)) => written?,

@@ -3,15 +3,16 @@
 
 use super::containers::{self, Container, Nodes};
 use super::{Files, project, resources};
-use crate::client::{Call, Query};
-use crate::command::container::{cp, kill, pause, stats, top};
+use crate::client::parse_filters;
+use crate::command::container::{cp, stats, top};
+use crate::command::each::call_each;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
+use gantry_api::container::ContainerSummary;
 use gantry_compose::application::LABEL_SERVICE;
-use serde_json::Value;
+use gantry_endpoints::docker::{KillContainer, ListContainers, PauseContainer, UnpauseContainer};
 
 /// Arguments of `cp`.
 #[derive(Debug, Args)]
@@ -83,7 +84,7 @@ pub struct Port {
     service: String,
     /// Container port
     #[arg(value_name = "PRIVATE_PORT")]
-    port: i64,
+    port: u16,
 }
 
 /// Copies files between this machine and containers.
@@ -157,17 +158,19 @@ pub async fn top(arguments: Services, files: Files, context: &Context) -> Result
 /// Displays resource usage statistics for the services' containers.
 pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<()> {
     let name = files.name(context).await?;
-    let query = Query::new().flag("all", arguments.all).filters(&containers::filters(&name))?;
+    let request = ListContainers {
+        all: arguments.all,
+        filters: parse_filters(&containers::filters(&name))?,
+        ..Default::default()
+    };
     let mut found = Vec::new();
     for node in Nodes::all(context).await? {
-        let own: Value = node.client.json(Call::get("/containers/json").query(query.clone())).await?;
-        let is_meant = |container: &&Value| {
-            let service = container.at("Labels").get(LABEL_SERVICE).and_then(Value::as_str);
+        let is_meant = |it: &ContainerSummary| {
             arguments.services.is_empty()
-                || arguments.services.iter().any(|wanted| Some(wanted.as_str()) == service)
+                || it.labels.get(LABEL_SERVICE).is_some_and(|key| arguments.services.contains(key))
         };
-        let own = own.list("").iter().filter(is_meant);
-        found.extend(own.map(|container| (node.client.clone(), container.text("Id").to_owned())));
+        let own = node.client.call(request.clone()).await?.into_iter().filter(is_meant);
+        found.extend(own.map(|container| (node.client.clone(), container.id)));
     }
     stats::show(&arguments.view, found, true, context).await
 }
@@ -175,7 +178,7 @@ pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<
 /// Pauses the services' containers.
 pub async fn pause(arguments: Services, files: Files, context: &Context) -> Result<()> {
     for (_, container) in of_services(files, &arguments.services, context).await? {
-        pause::run("/pause", pause::Arguments { containers: vec![container.id] }, &container.node).await?;
+        call_each(&[container.id], |id| PauseContainer { id }, &container.node).await?;
     }
     Ok(())
 }
@@ -183,7 +186,7 @@ pub async fn pause(arguments: Services, files: Files, context: &Context) -> Resu
 /// Unpauses the services' containers.
 pub async fn unpause(arguments: Services, files: Files, context: &Context) -> Result<()> {
     for (_, container) in of_services(files, &arguments.services, context).await? {
-        pause::run("/unpause", pause::Arguments { containers: vec![container.id] }, &container.node).await?;
+        call_each(&[container.id], |id| UnpauseContainer { id }, &container.node).await?;
     }
     Ok(())
 }
@@ -194,8 +197,9 @@ pub async fn kill(arguments: Kill, files: Files, context: &Context) -> Result<()
         resources::remove_orphans(&files.clone().load(Vec::new(), context).await?, context).await?;
     }
     for (_, container) in of_services(files, &arguments.services, context).await? {
-        kill::run(
-            kill::Arguments { signal: Some(arguments.signal.clone()), containers: vec![container.id] },
+        call_each(
+            &[container.id],
+            |id| KillContainer { id, signal: Some(arguments.signal.clone()) },
             &container.node,
         )
         .await?;
@@ -207,16 +211,15 @@ pub async fn kill(arguments: Kill, files: Files, context: &Context) -> Result<()
 pub async fn port(arguments: Port, files: Files, context: &Context) -> Result<()> {
     let name = files.name(context).await?;
     let services = project::chosen(&name, std::slice::from_ref(&arguments.service), context).await?;
-    let ports = services.iter().flat_map(|service| service.list("Endpoint.Ports"));
-    let fits = |port: &&Value| {
-        port.int("TargetPort") == arguments.port && port.text("Protocol") == arguments.protocol
-    };
-    let found = ports.filter(fits).collect::<Vec<_>>();
+    let ports = services.iter().flat_map(|service| &service.endpoint.ports);
+    let found = Vec::from_iter(
+        ports.filter(|it| it.target_port == arguments.port && it.protocol.to_string() == arguments.protocol),
+    );
     for port in &found {
-        let address =
-            Some(port.text("GantryHostIP")).filter(|address| !address.is_empty()).unwrap_or("0.0.0.0");
-        let address = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
-        table::line(&format!("{address}:{}", port.int("PublishedPort")));
+        table::line(
+            &std::net::SocketAddr::new(port.host_ip.unwrap_or([0, 0, 0, 0].into()), port.published_port)
+                .to_string(),
+        );
     }
     if found.is_empty() {
         let port = format!("{}/{}", arguments.port, arguments.protocol);

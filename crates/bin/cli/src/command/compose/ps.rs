@@ -1,17 +1,21 @@
 //! `gantry compose ps`: lists an application's containers across all nodes.
 
-use super::containers::{Nodes, is_alive, is_candidate, is_stopped};
+use super::containers::{Nodes, is_alive};
 use super::{Files, project};
-use crate::client::{Call, Query};
+use crate::client::parse_filters;
 use crate::command::container::ps::row;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use clap::{ArgAction, Args};
 use futures_util::future::join_all;
 use gantry_api::container::{ContainerSummary, Port};
 use gantry_compose::application::{LABEL_PROJECT, LABEL_STACK};
+use gantry_deploy::containers::container_id;
+use gantry_endpoints::docker::{ListContainers, ListNodes, ListTasks};
+use gantry_model::node::{Node, NodeState};
+use gantry_model::service::Service;
+use gantry_model::task::{Task, TaskState};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -76,23 +80,18 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     if !arguments.all && states.is_empty() {
         filters.extend(["desired-state=running", "desired-state=ready"].map(str::to_owned));
     }
-    let tasks: Value =
-        context.client.json(Call::get("/tasks").query(Query::new().filters(&filters)?)).await?;
-    let of_chosen = |task: &&Value| chosen.iter().any(|service| service.text("ID") == task.text("ServiceID"));
-    let mut tasks: Vec<&Value> = tasks.list("").iter().filter(of_chosen).collect();
-    let is_current =
-        |task: &Value| !is_stopped(task) && (task.text("DesiredState") != "ready" || is_restarting(task));
-    tasks.retain(|task| arguments.all || !states.is_empty() || is_current(task));
-    let service = |task: &Value| chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"));
-    let key = |task: &Value| service(task).map(project::key).unwrap_or_default();
-    let place = |task: &Value| (key(task).to_owned(), task.int("Slot"), task.text("NodeID").to_owned());
-    tasks.sort_by(|a, b| place(a).cmp(&place(b)).then_with(|| b.text("CreatedAt").cmp(a.text("CreatedAt"))));
+    let mut tasks = context.client.call(ListTasks { filters: parse_filters(&filters)? }).await?;
+    let service = |task: &Task| chosen.iter().find(|service| service.id == task.service_id);
+    let is_current = |task: &Task| {
+        !task.is_stopped_by_user() && (task.desired_state != TaskState::Ready || is_restarting(task))
+    };
+    tasks.retain(|task| service(task).is_some() && (arguments.all || !states.is_empty() || is_current(task)));
+    tasks.sort_by_cached_key(|task| {
+        (service(task).map(project::key), task.slot, task.node_id.clone(), std::cmp::Reverse(task.created_at))
+    });
     // A container that was restarted has had several tasks. The newest describes it.
     let mut seen = BTreeSet::new();
-    tasks.retain(|task| match task.text("Status.ContainerStatus.ContainerID") {
-        "" => true,
-        id => seen.insert(id),
-    });
+    tasks.retain(|task| task.container_id().is_none_or(|id| seen.insert(id.clone())));
     let containers = Containers::read(&name, &tasks, context).await?;
     let mut rows: Vec<Row> = tasks
         .iter()
@@ -183,31 +182,32 @@ struct Containers {
 }
 
 impl Containers {
-    async fn read(name: &str, tasks: &[&Value], context: &Context) -> Result<Containers> {
-        let known: Value = context.client.get("/nodes").await?;
-        let host = |node: &Value| (node.text("ID").to_owned(), node.text("Description.Hostname").to_owned());
+    async fn read(name: &str, tasks: &[Task], context: &Context) -> Result<Containers> {
+        let known = context.client.call(ListNodes::default()).await?;
+        let host = |node: &Node| (node.id.to_string(), node.description.hostname.clone());
         let nodes = Nodes::read(context).await?;
-        let query = Query::new().flag("all", true).filters(&[format!("label={LABEL_PROJECT}={name}")])?;
+        let filters = parse_filters(&[format!("label={LABEL_PROJECT}={name}")])?;
+        let request = ListContainers { all: true, filters, ..Default::default() };
         let busy: BTreeSet<&str> =
-            tasks.iter().map(|task| task.text("NodeID")).filter(|id| !id.is_empty()).collect();
+            tasks.iter().map(|task| task.node_id.as_str()).filter(|id| !id.is_empty()).collect();
         let ask = |node: &str| {
-            let (node, call) = (nodes.at(node), Call::get("/containers/json").query(query.clone()));
+            let (node, request) = (nodes.at(node), request.clone());
             // For an unreachable node, fall back to the managers' task status.
-            async move { node.client.json::<Vec<ContainerSummary>>(call).await.unwrap_or_default() }
+            async move { node.client.call(request).await.unwrap_or_default() }
         };
         let found = join_all(busy.into_iter().map(ask)).await;
         let by_id = found.into_iter().flatten().map(|container| (container.id.clone(), container)).collect();
-        let down = known.list("").iter().filter(|node| node.text("Status.State") == "down");
-        let down = down.map(|node| node.text("ID").to_owned()).collect();
-        Ok(Containers { by_id, down, hosts: known.list("").iter().map(host).collect() })
+        let down = known.iter().filter(|node| node.status.state == NodeState::Down);
+        let down = down.map(|node| node.id.to_string()).collect();
+        Ok(Containers { by_id, down, hosts: known.iter().map(host).collect() })
     }
 
     /// Builds the table row for a task. If the task has no container, the row shows the task's own state and
     /// error.
-    fn row(&self, service: &Value, project: &str, task: &Value, whole: bool) -> Row {
+    fn row(&self, service: &Service, project: &str, task: &Task, whole: bool) -> Row {
         let key = project::key(service);
-        let id = task.text("Status.ContainerStatus.ContainerID");
-        let (state, error) = (task.text("Status.State"), task.text("Status.Err"));
+        let id = container_id(task);
+        let (state, error) = (task.status.state.as_str(), &task.status.err);
         let mut row: Row = match self.by_id.get(id) {
             Some(container) => {
                 let mut row = row(container, whole, Timestamp::now());
@@ -218,17 +218,17 @@ impl Containers {
             }
             None => {
                 let status = if error.is_empty() { state.to_owned() } else { format!("{state}: {error}") };
-                let image = task.text("Spec.ContainerSpec.Image");
+                let image = task.spec.image();
                 vec![
                     ("ID", String::new()),
-                    ("Name", format!("{project}-{key}-{}", task.int("Slot"))),
+                    ("Name", format!("{project}-{key}-{}", task.slot)),
                     ("Image", image.split('@').next().unwrap_or(image).to_owned()),
                     ("State", state.to_owned()),
                     ("Status", status),
                 ]
             }
         };
-        let node = task.text("NodeID");
+        let node = task.node_id.as_str();
         let is_unknown = is_alive(task) && self.down.contains(node);
         let unknown = is_unknown.then_some(("unknown", "Unknown (node is down)"));
         if let Some((state, status)) = unknown.or(is_restarting(task).then_some(("restarting", "Restarting")))
@@ -236,7 +236,7 @@ impl Containers {
             row.retain(|(field, _)| !matches!(*field, "State" | "Status"));
             row.extend([("State", state.to_owned()), ("Status", status.to_owned())]);
         }
-        if is_candidate(task, service)
+        if service.is_candidate(task)
             && let Some((_, status)) = row.iter_mut().find(|(field, _)| *field == "Status")
         {
             status.push_str(" (candidate)");
@@ -244,8 +244,8 @@ impl Containers {
         row.extend([
             ("Service", key.to_owned()),
             ("Project", project.to_owned()),
-            ("ExitCode", task.int("Status.ContainerStatus.ExitCode").to_string()),
-            ("Restarts", task.int("GantryRestartCount").to_string()),
+            ("ExitCode", task.status.container_status.as_ref().map_or(0, |it| it.exit_code).to_string()),
+            ("Restarts", task.restart_count.to_string()),
             ("Error", error.to_owned()),
             ("Node", self.hosts.get(node).cloned().unwrap_or_else(|| node.to_owned())),
         ]);
@@ -254,10 +254,8 @@ impl Containers {
 }
 
 /// Returns whether a replacement task is waiting out its restart delay.
-fn is_restarting(task: &Value) -> bool {
-    task.int("GantryRestartCount") > 0
-        && task.text("DesiredState") == "ready"
-        && task.text("Status.Err").is_empty()
+fn is_restarting(task: &Task) -> bool {
+    task.restart_count > 0 && task.desired_state == TaskState::Ready && task.status.err.is_empty()
 }
 
 /// Extracts the health state from a status string such as `Up 3 minutes (health: starting)`, because Docker's
@@ -279,7 +277,12 @@ mod tests {
             [(&staged, 2, "running (candidate)"), (&staged, 1, "running"), (&json!({}), 2, "running")]
         {
             let task = json!({"GantrySpecVersion": version, "Status": {"State": "running"}});
-            let row = containers.row(service, "shop", &task, false);
+            let row = containers.row(
+                &serde_json::from_value(service.clone()).unwrap(),
+                "shop",
+                &serde_json::from_value(task).unwrap(),
+                false,
+            );
             assert!(row.contains(&("Status", status.to_owned())), "{row:?}");
         }
     }

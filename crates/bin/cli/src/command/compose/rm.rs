@@ -1,19 +1,15 @@
 //! `gantry compose rm`: removes stopped or completed services. Named volumes and networks are kept. A later
 //! `gantry up` recreates the services.
 
-use super::containers::is_stopped;
 use super::{Files, project};
-use crate::client::Call;
 use crate::command::prompt;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use clap::Args;
 use gantry_deploy::deployment::{Deployments, IfRunning};
-use gantry_deploy::project::{is_transient, read_spec};
 use gantry_deploy::removal::{self, Options};
+use gantry_model::service::Service;
 use gantry_resources::removal::VolumePolicy;
-use serde_json::Value;
 
 /// Arguments of `gantry compose rm`.
 #[derive(Debug, Args)]
@@ -34,9 +30,6 @@ pub struct Arguments {
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
-
-/// States of a task that will not run again.
-const TERMINAL_STATES: [&str; 6] = ["complete", "shutdown", "failed", "rejected", "remove", "orphaned"];
 
 /// Removes the services.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
@@ -60,13 +53,13 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
 }
 
 /// Keeps those of an application's services that have no running container.
-pub async fn retain_stopped(name: &str, services: &mut Vec<Value>, context: &Context) -> Result<()> {
-    let tasks: Value = context.client.json(Call::get("/tasks").query(project::of_application(name)?)).await?;
-    let goes_on = |task: &&Value| !TERMINAL_STATES.contains(&task.text("Status.State")) && !is_stopped(task);
-    let busy: Vec<&str> = tasks.list("").iter().filter(goes_on).map(|task| task.text("ServiceID")).collect();
+pub async fn retain_stopped(name: &str, services: &mut Vec<Service>, context: &Context) -> Result<()> {
+    let mut busy = project::tasks(name, context).await?;
+    busy.retain(|task| !task.status.state.is_terminal() && !task.is_stopped_by_user());
     // An idle job has no container but does not count as stopped.
-    let rests =
-        |service: &Value| !is_transient(service) || read_spec(service).is_ok_and(|spec| spec.is_stopped());
-    services.retain(|service| !busy.contains(&service.text("ID")) && rests(service));
+    services.retain(|Service { id, spec, .. }| {
+        busy.iter().all(|task| task.service_id != *id)
+            && (!gantry_model::job::is_transient(spec) || spec.is_stopped())
+    });
     Ok(())
 }

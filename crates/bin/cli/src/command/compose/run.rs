@@ -2,9 +2,8 @@
 
 use super::images::{self, ImageOptions};
 use super::{Files, resources, up};
-use crate::client::Query;
+use crate::command::container::run;
 use crate::command::container::settings::Settings;
-use crate::command::container::{path, run};
 use crate::command::job;
 use crate::context::Context;
 use crate::error::{Error, Result, start_status};
@@ -13,9 +12,10 @@ use crate::table;
 use crate::terminal::{stdin_is_terminal, stdout_is_terminal};
 use clap::Args;
 use gantry_compose::application::service_name;
-use gantry_deploy::project::{self, read_spec};
+use gantry_deploy::project;
 use gantry_deploy::up::Options;
 use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer};
+use gantry_endpoints::docker::{InspectService, StartContainer};
 use gantry_endpoints::images::PullServiceImage;
 use gantry_model::pull_auth::PullAuth;
 use gantry_model::secret::ENVIRONMENT_DIR;
@@ -175,7 +175,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     let context = elsewhere.as_ref().unwrap_or(context);
     if arguments.detach {
-        context.client.post(path(&created.id, "/start"), Query::new()).await.map_err(start_status)?;
+        context.client.call(StartContainer { id: created.id.clone() }).await.map_err(start_status)?;
         table::line(&created.id);
         return Ok(());
     }
@@ -210,7 +210,7 @@ fn check_manual<'j>(mut refused: impl Iterator<Item = &'j String>) -> Result<()>
 async fn needed_jobs(application: &str, job: &ServiceSpec, context: &Context) -> Result<Vec<ServiceSpec>> {
     let mut jobs = BTreeMap::new();
     for service in project::services(application, context).await? {
-        let entry = (project::key(&service).to_owned(), read_spec(&service)?);
+        let entry = (project::key(&service).to_owned(), service.spec);
         jobs.extend(Some(entry).filter(|(_, spec)| is_compose_job(spec)));
     }
     fn visit(job: &ServiceSpec, left: &mut BTreeMap<String, ServiceSpec>, order: &mut Vec<ServiceSpec>) {
@@ -280,8 +280,8 @@ async fn from_files(
             context,
         )
         .await?;
-        let deployed = context.client.get(format!("/services/{}", service_name(&name, service))).await?;
-        return Ok((name, read_spec(&deployed)?));
+        let deployed = context.client.call(InspectService { id: service_name(&name, service) }).await?;
+        return Ok((name, deployed.spec));
     }
     let needs: Vec<String> = project
         .services

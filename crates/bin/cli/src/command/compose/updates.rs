@@ -3,7 +3,6 @@
 use super::Files;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
@@ -48,8 +47,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     for (key, image) in &status.images {
         // A release that is running or has failed may have changed the image.
         let service = services.iter().find(|it| project::key(it) == key);
-        let deployed =
-            service.and_then(|it| it.text("Spec.TaskTemplate.ContainerSpec.Image").split_once('@'));
+        let deployed = service.and_then(|it| it.spec.task_template.image().split_once('@'));
         let release =
             last.as_ref().filter(|it| it.spec.image(key).is_some_and(|it| !it.ends_with(&image.current)));
         let state = match image {

@@ -5,7 +5,6 @@ use super::{Files, project};
 use crate::command::volume::list;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::application::LABEL_PROJECT;
 
@@ -34,9 +33,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     volumes.dedup_by(|a, b| a.name == b.name);
     if !arguments.services.is_empty() {
         let services = project::chosen(&name, &arguments.services, context).await?;
-        let mounts =
-            services.iter().flat_map(|service| service.list("Spec.TaskTemplate.ContainerSpec.Mounts"));
-        let sources: Vec<&str> = mounts.map(|mount| mount.text("Source")).collect();
+        let mounts = services.iter().flat_map(|service| service.spec.task_template.mounts());
+        let sources: Vec<&str> = mounts.map(|mount| mount.source.as_str()).collect();
         // An anonymous volume's source is a template ending in the replica number, so match by prefix.
         let is = |volume: &str, source: &str| match source.split_once("{{") {
             Some((begin, _)) => volume.starts_with(begin),

@@ -2,15 +2,14 @@
 
 use super::containers::Nodes;
 use super::{Files, down, project};
-use crate::client::{Call, segment};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
-use gantry_api::container::WaitResponse;
-use serde_json::Value;
+use gantry_deploy::containers::{container_id, slot};
+use gantry_endpoints::docker::WaitContainer;
+use gantry_model::task::TaskState;
 use std::collections::BTreeMap;
 
 /// Arguments of `gantry compose wait`.
@@ -56,16 +55,14 @@ pub struct ContainerExit {
 /// Returns the newest container of each replica of the given services.
 pub async fn newest(name: &str, services: &[String], context: &Context) -> Result<Vec<ContainerExit>> {
     let chosen = project::chosen(name, services, context).await?;
-    let tasks: Value = context.client.json(Call::get("/tasks").query(project::of_application(name)?)).await?;
-    let mut newest: BTreeMap<(&str, i64, &str), &Value> = BTreeMap::new();
-    let id = |task: &Value| task.text("Status.ContainerStatus.ContainerID").to_owned();
-    for task in tasks.list("").iter().filter(|task| !id(task).is_empty()) {
-        let Some(service) = chosen.iter().find(|service| service.text("ID") == task.text("ServiceID")) else {
+    let tasks = project::tasks(name, context).await?;
+    let mut newest = BTreeMap::new();
+    for task in tasks.iter().filter(|task| task.container_id().is_some()) {
+        let Some(service) = chosen.iter().find(|service| service.id == task.service_id) else {
             continue;
         };
-        let node = if task.int("Slot") == 0 { task.text("NodeID") } else { "" };
-        let known = newest.entry((project::key(service), task.int("Slot"), node)).or_insert(task);
-        if task.text("CreatedAt") > known.text("CreatedAt") {
+        let known = newest.entry((project::key(service), slot(task))).or_insert(task);
+        if task.created_at > known.created_at {
             *known = task;
         }
     }
@@ -73,14 +70,14 @@ pub async fn newest(name: &str, services: &[String], context: &Context) -> Resul
         return Err(Error::invalid(format!("application {name} has no containers to wait for")));
     }
     let nodes = Nodes::read(context).await?;
-    let end = |((service, ..), task): (&(&str, i64, &str), &&Value)| ContainerExit {
-        service: (*service).to_owned(),
-        id: id(task),
-        code: task.int("Status.ContainerStatus.ExitCode"),
-        is_running: matches!(task.text("Status.State"), "starting" | "running"),
-        node: nodes.at(task.text("NodeID")),
-    };
-    Ok(newest.iter().map(end).collect())
+    let ends = newest.into_iter().map(|((service, _), task)| ContainerExit {
+        service: service.to_owned(),
+        id: container_id(task).to_owned(),
+        code: task.status.container_status.as_ref().map_or(0, |it| it.exit_code),
+        is_running: matches!(task.status.state, TaskState::Starting | TaskState::Running),
+        node: nodes.at(task.node_id.as_str()),
+    });
+    Ok(ends.collect())
 }
 
 /// Returns a stream that yields each container as it exits.
@@ -89,8 +86,7 @@ pub fn ends(of: Vec<ContainerExit>) -> impl Stream<Item = Result<ContainerExit>>
 }
 
 async fn end(known: ContainerExit) -> Result<ContainerExit> {
-    let call = Call::post(format!("/containers/{}/wait", segment(&known.id)));
-    match known.node.client.json::<WaitResponse>(call).await {
+    match known.node.client.call(WaitContainer { id: known.id.clone(), condition: None }).await {
         // The container was already removed, so use the exit code recorded by the managers.
         Err(error) if error.is_not_found() => Ok(known),
         ended => Ok(ContainerExit { code: ended?.status_code, ..known }),

@@ -7,17 +7,15 @@ mod rule;
 mod sync;
 
 use super::{Files, images, up};
-use crate::client::{Call, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::terminal::interrupted;
 use clap::{ArgAction, Args};
 use gantry_compose::model::Action;
 use gantry_deploy::images::ImageOptions;
 use gantry_deploy::up::Options;
+use gantry_endpoints::docker::{InspectImage, RemoveImage};
 use rule::{Changes, Rule};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -126,11 +124,11 @@ impl BuiltImages {
     /// that image.
     async fn replace(&mut self, service: &str, image: &str, context: &Context) {
         let Some(built) = &mut self.0 else { return };
-        let known = context.client.get::<Value>(format!("/images/{}/json", image_path(image))).await;
-        let id = known.unwrap_or_default().text("Id").to_owned();
+        let known = context.client.call(InspectImage { name: image.into(), indexes: false }).await;
+        let id = known.unwrap_or_default().id;
         let Some(old) = built.insert(service.to_owned(), id.clone()).filter(|old| *old != id) else { return };
         // Best effort: the image may still be tagged or in use.
-        let _removed = context.client.execute(Call::delete(format!("/images/{}", image_path(&old)))).await;
+        let _removed = context.client.call(RemoveImage { name: old, ..Default::default() }).await;
     }
 }
 

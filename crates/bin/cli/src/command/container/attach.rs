@@ -1,12 +1,11 @@
 //! `gantry attach`
 
-use crate::client::{Call, Query};
-use crate::command::container::path;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::session::{self, SessionEnd, Streams};
 use clap::Args;
-use gantry_api::container::{ContainerInspect, WaitResponse};
+use gantry_api::container::WaitResponse;
+use gantry_endpoints::docker::{AttachContainer, InspectContainer, WaitContainer};
 
 /// Arguments of `gantry attach`.
 #[derive(Debug, Args)]
@@ -40,7 +39,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 /// Attaches to container `name` and propagates its exit status.
 pub async fn attach(options: Options, name: &str, context: &Context) -> Result<()> {
     let client = &context.client;
-    let container: ContainerInspect = client.get(path(name, "/json")).await?;
+    let container = client.call(InspectContainer { id: name.into(), size: false }).await?;
     if !container.state.running {
         return Err(Error::invalid("cannot attach to a stopped container, start it first"));
     }
@@ -57,14 +56,13 @@ pub async fn attach(options: Options, name: &str, context: &Context) -> Result<(
         stderr: true,
         detach_keys: crate::terminal::configured_detach_keys(options.detach_keys.as_deref(), context)?,
     };
-    let query = Query::new().set("stream", 1).flag("stdin", stdin).set("stdout", 1).set("stderr", 1);
-    let waiter = {
-        let (client, id) = (client.clone(), id.clone());
-        gantry_task::spawn(async move { client.json::<WaitResponse>(Call::post(path(&id, "/wait"))).await })
-    };
-    let hijacked = client.hijack(Call::post(path(&id, "/attach")).query(query)).await?;
+    let waiter = client.begin::<WaitResponse>(WaitContainer { id: id.clone(), condition: None }.into());
+    let waiter = gantry_task::spawn(waiter.await?);
+    let hijacked = client
+        .hijack(AttachContainer { id: id.clone(), stream: true, stdin, stdout: true, stderr: true })
+        .await?;
     let _signals = (options.sig_proxy && !tty).then(|| session::proxy_signals(client.clone(), id.clone()));
-    let _sizes = tty.then(|| session::follow_size(client.clone(), path(&id, "/resize")));
+    let _sizes = tty.then(|| session::follow_container_size(client.clone(), id.clone()));
     if session::run(hijacked, &streams).await? == SessionEnd::Detached {
         eprintln!("read escape sequence");
         return Ok(());

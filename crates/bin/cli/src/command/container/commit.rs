@@ -1,12 +1,10 @@
 //! `gantry commit`
 
-use crate::client::{Call, Query};
-use crate::command::container::path;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table;
 use clap::Args;
-use gantry_api::container::{ContainerInspect, IdResponse};
+use gantry_endpoints::docker::{CommitContainer, InspectContainer};
 use gantry_model::reference::Reference;
 
 /// Arguments of `gantry commit`.
@@ -49,21 +47,21 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 /// Creates an image from container `name` and prints the image ID.
 pub async fn commit(options: Options, name: &str, reference: Option<&str>, context: &Context) -> Result<()> {
-    let container: ContainerInspect = context.client.get(path(name, "/json")).await?;
-    let mut query = Query::new()
-        .set("container", name)
-        .option("author", options.author)
-        .option("comment", options.message)
-        .set("pause", u8::from(options.pause && !options.no_pause));
-    if let Some(text) = reference {
-        let reference = Reference::parse(text).map_err(|e| crate::error::Error::invalid(e.to_string()))?;
-        query = query.set("repo", reference.familiar_name()).option("tag", reference.tag());
-    }
-    for change in &options.change {
-        query = query.set("changes", change);
-    }
-    let call = Call::post("/commit").query(query).json(&container.config);
-    let answer: IdResponse = context.client.json(call).await?;
-    table::line(&answer.id);
+    let container = context.client.call(InspectContainer { id: name.into(), size: false }).await?;
+    let reference = reference
+        .map(Reference::parse)
+        .transpose()
+        .map_err(|e| crate::error::Error::invalid(e.to_string()))?;
+    let request = CommitContainer {
+        container: name.into(),
+        repo: reference.as_ref().map(Reference::familiar_name),
+        tag: reference.as_ref().and_then(Reference::tag).map(str::to_owned),
+        author: options.author,
+        comment: options.message,
+        pause: Some(options.pause && !options.no_pause),
+        changes: options.change,
+        body: container.config,
+    };
+    table::line(&context.client.call(request).await?.id);
     Ok(())
 }

@@ -1,15 +1,13 @@
 //! `gantry cp`: copies files between the host and a container, as tar archives over the API.
 
-use crate::client::{Call, Query, frames};
-use crate::command::container::path;
+use crate::client::{Call, frames};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::unpack::Owners;
 use base64::Engine as _;
 use clap::Args;
-use http::Method;
-use serde_json::Value;
+use gantry_api::container::PathStat;
+use gantry_endpoints::docker::{GetArchive, PutArchive, StatArchive};
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 use tokio::io::AsyncWriteExt;
@@ -56,9 +54,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 /// Returns the metadata of a path inside a container.
-async fn stat(container: &str, inside: &str, context: &Context) -> Result<Value> {
-    let call = Call::new(Method::HEAD, path(container, "/archive")).query(Query::new().set("path", inside));
-    let response = context.client.send(call).await?;
+async fn stat(container: &str, inside: &str, context: &Context) -> Result<PathStat> {
+    let response = context.client.send(StatArchive { id: container.into(), path: inside.into() }).await?;
     let header = response.headers().get("x-docker-container-path-stat").map(|h| h.as_bytes().to_vec());
     let decoded = header.and_then(|text| base64::engine::general_purpose::STANDARD.decode(text).ok());
     decoded.and_then(|bytes| serde_json::from_slice(&bytes).ok()).ok_or_else(|| {
@@ -67,8 +64,8 @@ async fn stat(container: &str, inside: &str, context: &Context) -> Result<Value>
 }
 
 /// Go's `os.ModeDir` and `os.ModeSymlink`.
-const MODE_DIR: i64 = 1 << 31;
-const MODE_SYMLINK: i64 = 1 << 27;
+const MODE_DIR: u32 = 1 << 31;
+const MODE_SYMLINK: u32 = 1 << 27;
 
 fn absolute_inside(text: &str) -> String {
     if text.starts_with('/') { text.to_owned() } else { format!("/{text}") }
@@ -84,8 +81,8 @@ async fn copy_out(
     let mut from = absolute_inside(from);
     if arguments.follow_link {
         let found = stat(container, &from, context).await?;
-        let target = found.text("linkTarget");
-        if found.int("mode") & MODE_SYMLINK != 0 && !target.is_empty() {
+        let target = &found.link_target;
+        if found.mode & MODE_SYMLINK != 0 && !target.is_empty() {
             from = if target.starts_with('/') {
                 target.to_owned()
             } else {
@@ -94,8 +91,7 @@ async fn copy_out(
             };
         }
     }
-    let call = Call::get(path(container, "/archive")).query(Query::new().set("path", &from));
-    let response = context.client.send(call).await?;
+    let response = context.client.send(GetArchive { id: container.into(), path: from.clone() }).await?;
     let mut reader = frames::reader(response);
     if to == "-" {
         let mut stdout = tokio::io::stdout();
@@ -178,18 +174,20 @@ async fn copy_in(
     context: &Context,
 ) -> Result<()> {
     let to = absolute_inside(to);
-    let mut query = Query::new();
-    if arguments.archive {
-        query = query.set("copyUIDGID", "true");
-    }
+    let put = |path: String| {
+        Call::from(PutArchive {
+            id: container.into(),
+            path,
+            keep_types: true,
+            copy_owners: arguments.archive,
+        })
+    };
     if from == "-" {
-        let query = query.set("path", &to).set("noOverwriteDirNonDir", "true");
-        let call = Call::new(Method::PUT, path(container, "/archive")).query(query);
-        return context.client.execute(call.stream(tokio::io::stdin(), "application/x-tar")).await;
+        return context.client.execute(put(to).stream(tokio::io::stdin(), "application/x-tar")).await;
     }
     let destination = stat(container, &to, context).await;
     let is_dir = match &destination {
-        Ok(found) => found.int("mode") & MODE_DIR != 0 || found.int("mode") & MODE_SYMLINK != 0,
+        Ok(found) => found.mode & MODE_DIR != 0 || found.mode & MODE_SYMLINK != 0,
         Err(error) if error.is_not_found() => false,
         Err(_) => return destination.map(drop),
     };
@@ -207,8 +205,7 @@ async fn copy_in(
         let (parent, name) = trimmed.rsplit_once('/').unwrap_or(("", trimmed));
         (format!("{parent}/"), name.to_owned())
     };
-    let call = Call::new(Method::PUT, path(container, "/archive"))
-        .query(query.set("path", &dir).set("noOverwriteDirNonDir", "true"));
+    let call = put(dir);
     let (reader, writer) = tokio::io::duplex(256 * 1024);
     let follow = arguments.follow_link;
     let packing =

@@ -1,6 +1,5 @@
 //! `gantry create`
 
-use crate::client::{Call, Query, frames::Documents};
 use crate::command::container::settings::Settings;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -8,7 +7,7 @@ use crate::progress::ProgressOutput;
 use crate::table;
 use clap::Args;
 use gantry_api::container::CreateBody;
-use gantry_api::container::CreateResponse;
+use gantry_endpoints::docker::CreateContainer;
 
 /// Arguments of `gantry create`.
 #[derive(Debug, Args)]
@@ -56,13 +55,8 @@ async fn pull_and_create(settings: &Settings, request: &CreateBody, context: &Co
         }
     }
     let send = async || {
-        let query = Query::new()
-            .option("name", settings.name.as_deref())
-            .option("platform", settings.platform.as_deref());
-        context
-            .client
-            .json::<CreateResponse>(Call::post("/containers/create").query(query).json(request))
-            .await
+        let (name, platform) = (settings.name.clone(), settings.platform.clone());
+        context.client.call(CreateContainer { name, platform, body: request.clone() }).await
     };
     let answer = match send().await {
         Err(error) if settings.pull == "missing" && error.is_missing_image() => {
@@ -98,8 +92,8 @@ fn reserve_id_file(path: &std::path::Path) -> Result<()> {
 }
 
 async fn pull_for_run(settings: &Settings, context: &Context) -> Result<()> {
-    let call = context.pull_request(Query::new(), settings.image(), settings.platform.as_deref())?;
-    let documents = Documents::new(context.client.send(call).await?.into_body());
+    let call = context.pull_request(settings.image(), settings.platform.as_deref(), None)?;
+
     let show = if settings.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stderr };
-    crate::progress::follow(documents, show, |_| {}).await
+    crate::progress::follow(call, show, context).await
 }

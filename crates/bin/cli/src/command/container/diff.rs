@@ -1,11 +1,10 @@
 //! `gantry diff`
 
-use crate::command::container::path;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table;
 use clap::Args;
-use gantry_api::container::FilesystemChange;
+use gantry_endpoints::docker::ContainerChanges;
 
 /// Arguments of `gantry diff`.
 #[derive(Debug, Args)]
@@ -16,8 +15,8 @@ pub struct Arguments {
 
 /// Prints the changes to a container's filesystem.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let changes: Vec<FilesystemChange> = context.client.get(path(&arguments.container, "/changes")).await?;
-    for change in changes {
+    let changes = context.client.call(ContainerChanges { id: arguments.container }).await?;
+    for change in changes.unwrap_or_default() {
         let kind = ["C", "A", "D"].get(usize::from(change.kind)).unwrap_or(&"?");
         table::line(&format!("{kind} {}", change.path));
     }

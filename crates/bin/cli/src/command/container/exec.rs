@@ -1,14 +1,12 @@
 //! `gantry exec`
 
-use crate::client::{Call, segment};
-use crate::command::container::path;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::session::{self, SessionEnd, Streams};
 use crate::syntax::environment;
 use clap::Args;
-use gantry_api::container::IdResponse;
-use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecStartBody};
+use gantry_api::exec::{ExecCreateBody, ExecStartBody};
+use gantry_endpoints::docker::{CreateExec, InspectExec, ResizeExec, StartExec};
 use std::path::PathBuf;
 
 /// Arguments of `gantry exec`.
@@ -57,14 +55,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         return Err(Error::invalid("the input device is not a TTY"));
     }
     let keys = crate::terminal::configured_detach_keys(arguments.detach_keys.as_deref(), context)?;
-    let created: IdResponse =
-        client.json(Call::post(path(container, "/exec")).json(&request(&arguments)?)).await?;
-    let id = segment(&created.id);
+    let id = client.call(CreateExec { id: container.clone(), body: request(&arguments)? }).await?.id;
     let console_size = console_size(arguments.tty);
     let start = ExecStartBody { detach: arguments.detach, tty: arguments.tty, console_size };
-    let call = Call::post(format!("/exec/{id}/start")).json(&start);
+    let call = StartExec { id: id.clone(), body: start };
     if arguments.detach {
-        return client.execute(call).await.map_err(start_status);
+        return client.call(call).await.map_err(start_status);
     }
     let streams = Streams {
         tty: arguments.tty,
@@ -74,7 +70,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         detach_keys: keys,
     };
     let hijacked = client.hijack(call).await.map_err(start_status)?;
-    let sizes = arguments.tty.then(|| session::follow_size(client.clone(), format!("/exec/{id}/resize")));
+    let resized = id.clone();
+    let resize = move |h, w| ResizeExec { id: resized.clone(), h, w }.into();
+    let sizes = arguments.tty.then(|| session::follow_size(client.clone(), resize));
     let ended = session::run(hijacked, &streams).await?;
     if let Some(task) = sizes {
         task.abort();
@@ -83,7 +81,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         eprintln!("read escape sequence");
         return Ok(());
     }
-    let state: ExecInspect = client.get(format!("/exec/{id}/json")).await?;
+    let state = client.call(InspectExec { id }).await?;
     Error::exit(state.exit_code.unwrap_or_default())
 }
 

@@ -1,14 +1,13 @@
 //! `gantry export`
 
-use crate::client::{Call, frames};
-use crate::command::container::path;
+use crate::client::frames;
 use crate::command::image::save::to_file_or_stdout;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::unpack::{Owners, unpack};
 use clap::Args;
+use gantry_endpoints::docker::ExportContainer;
 use gantry_endpoints::node::InspectBundle;
-use serde_json::Value;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use tokio_util::io::SyncIoBridge;
@@ -41,7 +40,7 @@ async fn export_bundle(id: String, dir: PathBuf, context: &Context) -> Result<()
         return Err(Error::invalid(format!("cannot {operation}: it exists and is not an empty directory")));
     }
     let bundle = context.client.call(InspectBundle { id }).await?;
-    let response = context.client.send(Call::get(path(&bundle.id, "/export"))).await?;
+    let response = context.client.send(ExportContainer { id: bundle.id.clone() }).await?;
     let archive = SyncIoBridge::new(Box::pin(frames::reader(response)));
     let owners = if rustix::process::geteuid().is_root() { Owners::Archive } else { Owners::Caller };
     let config = bundle.config;
@@ -59,7 +58,12 @@ async fn export_bundle(id: String, dir: PathBuf, context: &Context) -> Result<()
 }
 
 /// Writes a bundle to a temporary directory and renames it to `dir`, so that `dir` is never incomplete.
-fn write_bundle(dir: &Path, config: &Value, archive: impl Read, owners: Owners) -> io::Result<()> {
+fn write_bundle(
+    dir: &Path,
+    config: &impl serde::Serialize,
+    archive: impl Read,
+    owners: Owners,
+) -> io::Result<()> {
     use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
     let dir = std::path::absolute(dir)?;
     // Other users must not reach the image's setuid programs or the environment in the configuration.
@@ -85,5 +89,5 @@ fn write_bundle(dir: &Path, config: &Value, archive: impl Read, owners: Owners) 
 
 /// Exports the filesystem of container `name` to `output`, or to standard output if `None`.
 pub async fn export(name: &str, output: Option<&Path>, context: &Context) -> Result<()> {
-    to_file_or_stdout(context, Call::get(path(name, "/export")), output).await
+    to_file_or_stdout(context, ExportContainer { id: name.into() }.into(), output).await
 }

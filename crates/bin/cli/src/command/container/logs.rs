@@ -1,12 +1,11 @@
 //! `gantry logs`
 
-use crate::client::{Call, Client, Query, frames};
-use crate::command::container::path;
+use crate::client::frames;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::units;
 use clap::Args;
-use gantry_api::container::ContainerInspect;
+use gantry_endpoints::docker::{ContainerLogs, InspectContainer};
 
 /// Arguments of `gantry logs`.
 #[derive(Debug, Args)]
@@ -35,29 +34,24 @@ pub struct Arguments {
 
 /// Prints a container's log.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let container: ContainerInspect = context.client.get(path(&arguments.container, "/json")).await?;
+    let container = context.client.call(InspectContainer { id: arguments.container, size: false }).await?;
     let now = jiff::Timestamp::now();
     let since = |text: &Option<String>| text.as_deref().map(|t| units::parse_since(t, now)).transpose();
-    let query = Query::new()
-        .set("stdout", 1)
-        .set("stderr", 1)
-        .option("since", since(&arguments.since)?)
-        .option("until", since(&arguments.until)?)
-        .flag("timestamps", arguments.timestamps)
-        .flag("follow", arguments.follow)
-        .set("tail", &arguments.tail)
-        .flag("details", arguments.details);
-    let call = Call::get(path(&container.id, "/logs")).query(query);
-    print(&context.client, call, container.config.tty).await
-}
-
-/// Sends a logs request and prints the response. Unless `tty` is set, the stream is split into standard
-/// output and standard error.
-pub async fn print(client: &Client, call: Call, tty: bool) -> Result<()> {
-    let response = client.send(call).await?;
+    let request = ContainerLogs {
+        id: container.id,
+        stdout: true,
+        stderr: true,
+        since: since(&arguments.since)?,
+        until: since(&arguments.until)?,
+        timestamps: arguments.timestamps,
+        follow: arguments.follow,
+        tail: Some(arguments.tail),
+        details: arguments.details,
+    };
+    let response = context.client.send(request).await?;
     let reader = frames::reader(response);
     let (stdout, stderr) = (tokio::io::stdout(), tokio::io::stderr());
-    let result = if tty {
+    let result = if container.config.tty {
         frames::copy_raw(reader, stdout).await
     } else {
         frames::copy_framed(reader, stdout, stderr).await.map_err(std::io::Error::from)

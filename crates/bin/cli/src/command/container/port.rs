@@ -1,11 +1,10 @@
 //! `gantry port`
 
-use crate::command::container::path;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
-use gantry_api::container::ContainerInspect;
+use gantry_endpoints::docker::InspectContainer;
 
 /// Arguments of `gantry port`.
 #[derive(Debug, Args)]
@@ -19,7 +18,8 @@ pub struct Arguments {
 
 /// Prints a container's port mappings.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let container: ContainerInspect = context.client.get(path(&arguments.container, "/json")).await?;
+    let container =
+        context.client.call(InspectContainer { id: arguments.container.clone(), size: false }).await?;
     let wanted =
         arguments.port.as_ref().map(|p| if p.contains('/') { p.clone() } else { format!("{p}/tcp") });
     let mut found = false;

@@ -1,12 +1,14 @@
 //! `gantry ps`
 
-use crate::client::{Call, Query};
+use crate::client::parse_filters;
+use crate::command::settings::TruncatedListing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_api::container::{ContainerSummary, Port};
+use gantry_endpoints::docker::ListContainers;
 use jiff::Timestamp;
 
 /// Arguments of `gantry ps`.
@@ -15,24 +17,14 @@ pub struct Arguments {
     /// Show all containers (default shows just running)
     #[arg(short, long)]
     all: bool,
-    /// Filter output based on conditions provided
-    #[arg(short, long)]
-    filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
+    #[command(flatten)]
+    listing: TruncatedListing,
     /// Show n last created containers (includes all states)
     #[arg(short = 'n', long, allow_hyphen_values = true)]
     last: Option<i64>,
     /// Show the latest created container (includes all states)
     #[arg(short, long)]
     latest: bool,
-    /// Don't truncate output
-    #[arg(long)]
-    no_trunc: bool,
-    /// Only display container IDs
-    #[arg(short, long)]
-    quiet: bool,
     /// Display total file sizes
     #[arg(short, long)]
     size: bool,
@@ -40,18 +32,16 @@ pub struct Arguments {
 
 /// Lists containers.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let format = context.format(arguments.format.as_deref(), "psFormat")?;
+    let format = context.format(arguments.listing.format.as_deref(), "psFormat")?;
     let size = arguments.size || format.as_deref().is_some_and(|f| f.contains(".Size"));
     let last = if arguments.latest { Some(1) } else { arguments.last.filter(|n| *n > 0) };
-    let query = Query::new()
-        .flag("all", arguments.all || last.is_some())
-        .flag("size", size)
-        .option("limit", last)
-        .filters(&arguments.filter)?;
-    let containers: Vec<ContainerSummary> =
-        context.client.json(Call::get("/containers/json").query(query)).await?;
+    let filters = parse_filters(&arguments.listing.filter)?;
+    let containers = context
+        .client
+        .call(ListContainers { all: arguments.all || last.is_some(), size, limit: last, filters })
+        .await?;
     list(&containers, &arguments, size, Timestamp::now())
-        .print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
+        .print(&ListOptions { format: format.as_deref(), quiet: arguments.listing.quiet })
 }
 
 fn list(containers: &[ContainerSummary], arguments: &Arguments, size: bool, now: Timestamp) -> List {
@@ -78,7 +68,7 @@ fn list(containers: &[ContainerSummary], arguments: &Arguments, size: bool, now:
         ("STATE", "State"),
     ]);
     for container in containers {
-        list.push(row(container, arguments.no_trunc, now));
+        list.push(row(container, arguments.listing.no_trunc, now));
     }
     list
 }

@@ -1,11 +1,10 @@
 //! `gantry rm`
 
-use crate::client::{Call, Query};
-use crate::command::container::path;
 use crate::command::each::each;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
+use gantry_endpoints::docker::RemoveContainer;
 
 /// Arguments of `gantry rm`.
 #[derive(Debug, Args)]
@@ -28,11 +27,8 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     each(&arguments.containers, async |name| {
         let name = name.trim_matches('/');
-        let query = Query::new()
-            .flag("force", arguments.force)
-            .flag("link", arguments.link)
-            .flag("v", arguments.volumes);
-        match context.client.execute(Call::delete(path(name, "")).query(query)).await {
+        let Arguments { force, link, volumes, .. } = arguments;
+        match context.client.call(RemoveContainer { id: name.into(), force, link, volumes }).await {
             Err(error) if arguments.force && error.is_not_found() => {
                 eprintln!("{}", error.sentence());
                 Ok(None)

@@ -1,14 +1,15 @@
 //! `gantry run`: creates a container, attaches to it, starts it and waits for it to exit.
 
-use crate::client::{Call, Hijacked, Query};
+use crate::client::Hijacked;
+use crate::command::container::create;
 use crate::command::container::settings::Settings;
-use crate::command::container::{create, path};
 use crate::context::Context;
 use crate::error::{Error, Result, start_status};
 use crate::session::{self, SessionEnd, Streams};
 use crate::table;
 use clap::Args;
 use gantry_api::container::WaitResponse;
+use gantry_endpoints::docker::{AttachContainer, StartContainer, WaitContainer};
 use tokio::task::JoinHandle;
 
 /// Arguments of `gantry run`.
@@ -46,7 +47,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         .map_err(|e| e.with_status(125))?;
     let id = create::create(settings, &request, context).await.map_err(|e| e.with_status(125))?;
     if arguments.detach {
-        context.client.post(path(&id, "/start"), Query::new()).await.map_err(start_status)?;
+        context.client.call(StartContainer { id: id.clone() }).await.map_err(start_status)?;
         table::line(&id);
         return Ok(());
     }
@@ -71,8 +72,8 @@ pub async fn run_attached(id: &str, streams: Streams, is_removed: bool, context:
     let status_125 = |error: Error| error.with_status(125);
     let hijacked = attach(id, &streams, context).await.map_err(status_125)?;
     let waiter = wait(id, is_removed, context).await.map_err(status_125)?;
-    context.client.post(path(id, "/start"), Query::new()).await.map_err(start_status)?;
-    let sizes = streams.tty.then(|| session::follow_size(context.client.clone(), path(id, "/resize")));
+    context.client.call(StartContainer { id: id.into() }).await.map_err(start_status)?;
+    let sizes = streams.tty.then(|| session::follow_container_size(context.client.clone(), id.into()));
     let ended = session::run(hijacked, &streams).await.map_err(status_125)?;
     if let Some(task) = sizes {
         task.abort();
@@ -90,29 +91,14 @@ pub async fn run_attached(id: &str, streams: Streams, is_removed: bool, context:
 
 /// Attaches to a container. Call this function before starting the container so that no output is missed.
 pub async fn attach(id: &str, streams: &Streams, context: &Context) -> Result<Hijacked> {
-    let query = Query::new()
-        .set("stream", 1)
-        .flag("stdin", streams.stdin)
-        .flag("stdout", streams.stdout)
-        .flag("stderr", streams.stderr);
-    context.client.hijack(Call::post(path(id, "/attach")).query(query)).await
+    let Streams { stdin, stdout, stderr, .. } = *streams;
+    context.client.hijack(AttachContainer { id: id.into(), stream: true, stdin, stdout, stderr }).await
 }
 
 /// Starts waiting for a container's next exit or removal. Call this function before starting the container so
 /// that an immediate exit is not missed.
 pub async fn wait(id: &str, removed: bool, context: &Context) -> Result<JoinHandle<Result<WaitResponse>>> {
-    use http_body_util::BodyExt;
     let condition = if removed { "removed" } else { "next-exit" };
-    let call = Call::post(path(id, "/wait")).query(Query::new().set("condition", condition));
-    // The response headers confirm that the wait is registered. The body arrives on exit.
-    let response = context.client.send(call).await?;
-    Ok(gantry_task::spawn(async move {
-        let operation = "wait for the container".to_owned();
-        let body = response
-            .into_body()
-            .collect()
-            .await
-            .map_err(|source| Error::Http { operation: operation.clone(), source })?;
-        serde_json::from_slice(&body.to_bytes()).map_err(|source| Error::Answer { operation, source })
-    }))
+    let request = WaitContainer { id: id.into(), condition: Some(condition.into()) };
+    Ok(gantry_task::spawn(context.client.begin(request.into()).await?))
 }

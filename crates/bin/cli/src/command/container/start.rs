@@ -1,13 +1,12 @@
 //! `gantry start`
 
-use crate::client::Query;
-use crate::command::container::{path, run as run_command};
-use crate::command::each::each;
+use crate::command::container::run as run_command;
+use crate::command::each::call_each;
 use crate::context::Context;
 use crate::error::{Error, Result, start_status};
 use crate::session::{self, SessionEnd, Streams};
 use clap::Args;
-use gantry_api::container::ContainerInspect;
+use gantry_endpoints::docker::{InspectContainer, StartContainer};
 
 /// Arguments of `gantry start`.
 #[derive(Debug, Args)]
@@ -29,17 +28,13 @@ pub struct Arguments {
 /// Starts one or more containers. Attaching is supported only when starting a single container.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if !arguments.attach && !arguments.interactive {
-        return each(&arguments.containers, async |name| {
-            context.client.post(path(name, "/start"), Query::new()).await?;
-            Ok(Some(name.to_owned()))
-        })
-        .await;
+        return call_each(&arguments.containers, |id| StartContainer { id }, context).await;
     }
     let [name] = arguments.containers.as_slice() else {
         return Err(Error::invalid("you cannot start and attach multiple containers at once"));
     };
     let client = &context.client;
-    let container: ContainerInspect = client.get(path(name, "/json")).await?;
+    let container = client.call(InspectContainer { id: name.clone(), size: false }).await?;
     let id = container.id;
     let tty = container.config.tty;
     let streams = Streams {
@@ -52,8 +47,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let _signals = (!tty).then(|| session::proxy_signals(client.clone(), id.clone()));
     let hijacked = run_command::attach(&id, &streams, context).await?;
     let waiter = run_command::wait(&id, container.host_config.auto_remove, context).await?;
-    client.post(path(&id, "/start"), Query::new()).await.map_err(start_status)?;
-    let _sizes = tty.then(|| session::follow_size(client.clone(), path(&id, "/resize")));
+    client.call(StartContainer { id: id.clone() }).await.map_err(start_status)?;
+    let _sizes = tty.then(|| session::follow_container_size(client.clone(), id.clone()));
     if session::run(hijacked, &streams).await? == SessionEnd::Detached {
         eprintln!("read escape sequence");
         return Ok(());

@@ -1,17 +1,15 @@
 //! `gantry stats`
 
-use crate::client::{Call, Client, Query, frames::Documents};
-use crate::command::container::path;
+use crate::client::Client;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
+use gantry_api::stats::{NetworkStats, StatsResponse};
+use gantry_endpoints::docker::{ContainerStats, ListContainers};
 use gantry_model::qos_class::QosClassUsage;
 use parking_lot::Mutex;
-use serde::Deserialize;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +42,7 @@ pub struct View {
     no_trunc: bool,
 }
 
-type LatestSamples = Arc<Mutex<BTreeMap<String, Value>>>;
+type LatestSamples = Arc<Mutex<BTreeMap<String, StatsResponse>>>;
 
 /// Displays container resource usage, once or as a live stream.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
@@ -52,9 +50,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let names = if is_named {
         arguments.containers
     } else {
-        let query = Query::new().flag("all", arguments.all);
-        let containers: Value = context.client.json(Call::get("/containers/json").query(query)).await?;
-        containers.list("").iter().map(|c| c.text("Id").to_owned()).collect()
+        let containers =
+            context.client.call(ListContainers { all: arguments.all, ..Default::default() }).await?;
+        containers.into_iter().map(|it| it.id).collect()
     };
     let containers = names.into_iter().map(|name| (context.client.clone(), name)).collect();
     show(&arguments.view, containers, is_named, context).await
@@ -72,8 +70,7 @@ pub async fn show(
     if view.no_stream {
         let mut samples = Vec::new();
         for (client, name) in &containers {
-            let query = Query::new().set("stream", 0);
-            samples.push(client.json(Call::get(path(name, "/stats")).query(query)).await?);
+            samples.push(sample(client, name).await?);
         }
         return list(samples.iter(), view.no_trunc)
             .print(&ListOptions { format: format.as_deref(), quiet: false });
@@ -100,8 +97,7 @@ pub async fn show(
 }
 
 async fn follow(client: Arc<Client>, name: String, latest: LatestSamples) -> Result<()> {
-    let response = client.send(Call::get(path(&name, "/stats")).query(Query::new().set("stream", 1))).await?;
-    let mut documents = Documents::new(response.into_body());
+    let mut documents = client.stream(ContainerStats { id: name.clone(), stream: Some(true) }).await?;
     while let Some(sample) = documents.next().await? {
         latest.lock().insert(name.clone(), sample);
     }
@@ -109,14 +105,14 @@ async fn follow(client: Arc<Client>, name: String, latest: LatestSamples) -> Res
     Ok(())
 }
 
-/// Extracts the QoS class usage from a container's statistics sample. Returns `None` if the container has no
-/// QoS class.
-pub fn qos_class_use(sample: &Value) -> Option<QosClassUsage> {
-    QosClassUsage::deserialize(sample.get("gantry_class")?).ok()
+/// Returns one sample of a container's resource usage.
+pub async fn sample(client: &Client, id: &str) -> Result<StatsResponse> {
+    let sample = client.stream(ContainerStats { id: id.into(), stream: Some(false) }).await?.next().await?;
+    Ok(sample.unwrap_or_default())
 }
 
 /// Builds the statistics table, adding QoS columns only if a container has a QoS class.
-fn list<'a>(samples: impl Iterator<Item = &'a Value> + Clone, whole: bool) -> List {
+fn list<'a>(samples: impl Iterator<Item = &'a StatsResponse> + Clone, whole: bool) -> List {
     let usual = [
         ("CONTAINER ID", "ID"),
         ("NAME", "Name"),
@@ -127,11 +123,11 @@ fn list<'a>(samples: impl Iterator<Item = &'a Value> + Clone, whole: bool) -> Li
         ("BLOCK I/O", "BlockIO"),
         ("PIDS", "PIDs"),
     ];
-    let has_classes = samples.clone().any(|sample| qos_class_use(sample).is_some());
+    let has_classes = samples.clone().any(|sample| sample.gantry_class.is_some());
     let columns = [&usual[..], if has_classes { &QOS_CLASS_COLUMNS } else { &[] }].concat();
     let mut list = List::new(&columns, "ID").with_fields(&[("CONTAINER", "Container")]);
     for sample in samples {
-        let of_class = has_classes.then(|| qos_class_fields(qos_class_use(sample)));
+        let of_class = has_classes.then(|| qos_class_fields(sample.gantry_class.clone()));
         list.push(row(sample, whole).into_iter().chain(of_class.into_iter().flatten()));
     }
     list
@@ -146,45 +142,42 @@ pub fn qos_class_fields(used: Option<QosClassUsage>) -> [(&'static str, String);
     [("ClassUse", used.to_string()), ("Class", used.class.name)]
 }
 
-fn row(sample: &Value, whole: bool) -> Vec<(&'static str, String)> {
-    let id = sample.text("id");
-    let id = if whole { id.to_owned() } else { units::short_id(id) };
+fn row(sample: &StatsResponse, whole: bool) -> Vec<(&'static str, String)> {
+    let id = if whole { sample.id.clone() } else { units::short_id(&sample.id) };
     // Exclude reclaimable page cache from memory usage.
+    let memory = &sample.memory_stats;
     let cache = ["total_inactive_file", "inactive_file"]
         .iter()
-        .map(|name| sample.at("memory_stats.stats").int(name))
-        .find(|bytes| *bytes > 0)
-        .unwrap_or(0);
-    let used = (sample.int("memory_stats.usage") - cache).max(0);
-    let limit = sample.int("memory_stats.limit");
-    let sum = |key: &str| sample.pairs("networks").iter().map(|(_, net)| net.int(key)).sum::<i64>();
-    let blocks = sample.list("blkio_stats.io_service_bytes_recursive");
-    let io = |op: &str| -> i64 {
-        blocks.iter().filter(|b| b.text("op").eq_ignore_ascii_case(op)).map(|b| b.int("value")).sum()
+        .find_map(|name| memory.stats.get(*name).filter(|it| **it > 0));
+    let used = memory.usage.unwrap_or(0).saturating_sub(*cache.unwrap_or(&0)).cast_signed();
+    let limit = i64::try_from(memory.limit.unwrap_or(0)).unwrap_or(i64::MAX);
+    let sum =
+        |bytes: fn(&NetworkStats) -> u64| sample.networks.values().map(bytes).sum::<u64>().cast_signed();
+    let blocks = || sample.blkio_stats.io_service_bytes_recursive.iter().flatten();
+    let io = |op: &str| {
+        blocks().filter(|it| it.op.eq_ignore_ascii_case(op)).map(|it| it.value).sum::<u64>().cast_signed()
     };
     let percent = |part: f64| format!("{part:.2}%");
     vec![
         ("ID", id.clone()),
         ("Container", id),
-        ("Name", sample.text("name").trim_start_matches('/').to_owned()),
+        ("Name", sample.name.trim_start_matches('/').to_owned()),
         ("CPUPerc", percent(cpu_percent(sample))),
         ("MemUsage", format!("{} / {}", units::bytes(used), units::bytes(limit))),
         ("MemPerc", percent(if limit > 0 { used as f64 / limit as f64 * 100.0 } else { 0.0 })),
-        ("NetIO", format!("{} / {}", units::size(sum("rx_bytes")), units::size(sum("tx_bytes")))),
+        ("NetIO", format!("{} / {}", units::size(sum(|it| it.rx_bytes)), units::size(sum(|it| it.tx_bytes)))),
         ("BlockIO", format!("{} / {}", units::size(io("read")), units::size(io("write")))),
-        ("PIDs", sample.int("pids_stats.current").to_string()),
+        ("PIDs", sample.pids_stats.current.unwrap_or(0).to_string()),
     ]
 }
 
-fn cpu_percent(sample: &Value) -> f64 {
-    let delta = |path: &str| {
-        (sample.int(&format!("cpu_stats.{path}")) - sample.int(&format!("precpu_stats.{path}"))) as f64
-    };
-    let (used, system) = (delta("cpu_usage.total_usage"), delta("system_cpu_usage"));
-    let cpus = match sample.int("cpu_stats.online_cpus") {
-        0 => sample.list("cpu_stats.cpu_usage.percpu_usage").len() as f64,
-        n => n as f64,
-    };
+fn cpu_percent(sample: &StatsResponse) -> f64 {
+    let (now, before) = (&sample.cpu_stats, &sample.precpu_stats);
+    let used = now.cpu_usage.total_usage.saturating_sub(before.cpu_usage.total_usage) as f64;
+    let system =
+        now.system_cpu_usage.unwrap_or(0).saturating_sub(before.system_cpu_usage.unwrap_or(0)) as f64;
+    let cpus =
+        now.online_cpus.filter(|it| *it > 0).map_or(now.cpu_usage.percpu_usage.len() as f64, f64::from);
     if used > 0.0 && system > 0.0 { used / system * cpus * 100.0 } else { 0.0 }
 }
 
@@ -199,7 +192,7 @@ mod tests {
             "cpu_stats": {"cpu_usage": {"total_usage": 200}, "system_cpu_usage": 2000, "online_cpus": 2},
             "precpu_stats": {"cpu_usage": {"total_usage": 100}, "system_cpu_usage": 1000},
             "memory_stats": {"usage": 3_145_728, "limit": 4_194_304, "stats": {"inactive_file": 1_048_576}}});
-        let row = row(&sample, false);
+        let row = row(&serde_json::from_value(sample).unwrap(), false);
         let get = |name: &str| row.iter().find(|(k, _)| *k == name).map(|(_, v)| v.clone()).unwrap();
         assert_eq!(get("CPUPerc"), "20.00%");
         assert_eq!(get("MemUsage"), "2MiB / 4MiB");

@@ -1,12 +1,10 @@
 //! `gantry top`
 
-use crate::client::{Call, Query};
-use crate::command::container::path;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table;
 use clap::Args;
-use gantry_api::container::TopResponse;
+use gantry_endpoints::docker::TopContainer;
 
 /// Arguments of `gantry top`.
 #[derive(Debug, Args)]
@@ -20,8 +18,8 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (container, options) =
         arguments.container_and_options.split_first().map_or(("", &[][..]), |(c, o)| (c, o));
-    let query = Query::new().option("ps_args", (!options.is_empty()).then(|| options.join(" ")));
-    let answer: TopResponse = context.client.json(Call::get(path(container, "/top")).query(query)).await?;
+    let ps_args = (!options.is_empty()).then(|| options.join(" "));
+    let answer = context.client.call(TopContainer { id: container.into(), ps_args }).await?;
     let mut lines = vec![answer.titles];
     lines.extend(answer.processes);
     table::out(&table::align(&lines));

@@ -1,17 +1,16 @@
 //! `gantry update`
 
-use crate::client::Call;
-use crate::command::container::path;
 use crate::command::each::each;
 use crate::context::Context;
 use crate::error::Result;
 use crate::units::{parse_bytes, parse_bytes_or_unlimited, parse_cpus};
 use clap::Args;
-use gantry_api::container::WarningsResponse;
-use serde_json::{Map, Value, json};
+use gantry_api::container::UpdateBody;
+use gantry_endpoints::docker::UpdateContainer;
+use gantry_model::container::Resources;
 
 /// Arguments of `gantry update`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, PartialEq, Args)]
 pub struct Arguments {
     /// Block IO (relative weight), between 10 and 1000, or 0 to disable
     #[arg(long)]
@@ -64,8 +63,7 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let body = body(&arguments)?;
     each(&arguments.containers, async |name| {
-        let answer: WarningsResponse =
-            context.client.json(Call::post(path(name, "/update")).json(&body)).await?;
+        let answer = context.client.call(UpdateContainer { id: name.into(), body: body.clone() }).await?;
         for warning in &answer.warnings {
             eprintln!("WARNING: {warning}");
         }
@@ -74,38 +72,32 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     .await
 }
 
-fn body(arguments: &Arguments) -> Result<Value> {
-    let mut body = Map::new();
-    let mut put = |key: &str, value: Option<Value>| {
-        if let Some(value) = value {
-            body.insert(key.to_owned(), value);
-        }
-    };
-    let number = |value: Option<i64>| value.map(Value::from);
-    let size = |text: &Option<String>| text.as_deref().map(parse_bytes).transpose().map(number);
-    put("BlkioWeight", arguments.blkio_weight.map(Value::from));
-    put("CpuPeriod", number(arguments.cpu_period));
-    put("CpuQuota", number(arguments.cpu_quota));
-    put("CpuRealtimePeriod", number(arguments.cpu_rt_period));
-    put("CpuRealtimeRuntime", number(arguments.cpu_rt_runtime));
-    put("CpuShares", number(arguments.cpu_shares));
-    put("NanoCpus", number(arguments.cpus.as_deref().map(parse_cpus).transpose()?));
-    put("CpusetCpus", arguments.cpuset_cpus.clone().map(Value::from));
-    put("CpusetMems", arguments.cpuset_mems.clone().map(Value::from));
-    put("Memory", size(&arguments.memory)?);
-    put("MemoryReservation", size(&arguments.memory_reservation)?);
-    put("MemorySwap", number(arguments.memory_swap.as_deref().map(parse_bytes_or_unlimited).transpose()?));
-    put("PidsLimit", number(arguments.pids_limit));
-    if let Some(text) = &arguments.restart {
-        let policy = super::settings::restart_policy(text)?;
-        put("RestartPolicy", Some(json!(policy)));
-    }
-    if body.is_empty() {
+fn body(arguments: &Arguments) -> Result<UpdateBody> {
+    if *arguments == (Arguments { containers: arguments.containers.clone(), ..Arguments::default() }) {
         return Err(crate::error::Error::invalid(
             "you must provide one or more flags when using this command",
         ));
     }
-    Ok(Value::Object(body))
+    let parse =
+        |text: &Option<String>, parser: fn(&str) -> Result<i64>| text.as_deref().map_or(Ok(0), parser);
+    let resources = Resources {
+        blkio_weight: arguments.blkio_weight.unwrap_or(0),
+        cpu_period: arguments.cpu_period.unwrap_or(0),
+        cpu_quota: arguments.cpu_quota.unwrap_or(0),
+        cpu_realtime_period: arguments.cpu_rt_period.unwrap_or(0),
+        cpu_realtime_runtime: arguments.cpu_rt_runtime.unwrap_or(0),
+        cpu_shares: arguments.cpu_shares.unwrap_or(0),
+        nano_cpus: parse(&arguments.cpus, parse_cpus)?,
+        cpuset_cpus: arguments.cpuset_cpus.clone().unwrap_or_default(),
+        cpuset_mems: arguments.cpuset_mems.clone().unwrap_or_default(),
+        memory: parse(&arguments.memory, parse_bytes)?,
+        memory_reservation: parse(&arguments.memory_reservation, parse_bytes)?,
+        memory_swap: parse(&arguments.memory_swap, parse_bytes_or_unlimited)?,
+        pids_limit: arguments.pids_limit,
+        ..Resources::default()
+    };
+    let restart_policy = arguments.restart.as_deref().map(super::settings::restart_policy).transpose()?;
+    Ok(UpdateBody { resources, restart_policy, stop_timeout: None })
 }
 
 #[cfg(test)]
@@ -119,9 +111,10 @@ mod tests {
     fn only_what_is_given_is_sent() {
         let line = Line::parse_from(["update", "--memory", "64m", "--restart", "on-failure:2", "x"]);
         let body = body(&line.arguments).unwrap();
+        assert_eq!(body.resources, Resources { memory: 64 << 20, ..Resources::default() });
         assert_eq!(
-            body,
-            json!({"Memory": 67_108_864, "RestartPolicy": {"Name": "on-failure", "MaximumRetryCount": 2}})
+            body.restart_policy.map(|it| (it.name, it.maximum_retry_count)),
+            Some(("on-failure".into(), 2))
         );
         assert!(super::body(&Line::parse_from(["update", "x"]).arguments).is_err());
     }

@@ -10,10 +10,9 @@
 use crate::client::{Client, Hijacked};
 use crate::error::{Error, Result};
 use crate::host::Host;
-use crate::json::JsonPath;
+use gantry_endpoints::docker::{GetInfo, ListNodes};
 use gantry_endpoints::internal::ConnectToDashboard;
 use gantry_model::node::Node;
-use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -65,7 +64,7 @@ impl Managers {
 
     async fn refresh(&self) -> Result<()> {
         let present = Arc::clone(&self.present.borrow());
-        let mut nodes: Vec<Node> = present.get("/nodes").await?;
+        let mut nodes = present.call(ListNodes::default()).await?;
         nodes.retain(|node| node.manager_status.is_some());
         nodes.sort_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
         let mut learned = Vec::new();
@@ -89,8 +88,7 @@ impl Managers {
             }
             // Socket paths usually refer to other hosts, but playground managers share this one.
             (Host::Unix(own), Host::Unix(other)) if own != other && has_same_owner(own, other) => {
-                let info: Value = client.get("/info").await.ok()?;
-                info["Swarm"].text("NodeID") == node.id.as_str()
+                client.call(GetInfo {}).await.ok()?.swarm.node_id == node.id.as_str()
             }
             _ => false,
         };
@@ -138,7 +136,7 @@ impl Managers {
 
 async fn connect(manager: &Client, time_limit: Duration) -> Result<Hijacked> {
     let silent = |_| super::io_error("get a response from the manager", std::io::ErrorKind::TimedOut.into());
-    timeout(time_limit, manager.hijack(ConnectToDashboard {}.into())).await.map_err(silent)?
+    timeout(time_limit, manager.hijack(ConnectToDashboard {})).await.map_err(silent)?
 }
 
 /// Returns whether the owner of the socket `own` also owns the socket `other` and the directory that contains

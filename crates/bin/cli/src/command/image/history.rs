@@ -1,12 +1,11 @@
 //! `gantry history`
 
-use crate::client::image_path;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
-use gantry_api::image::HistoryEntry;
+use gantry_endpoints::docker::ImageHistory;
 use jiff::Timestamp;
 
 /// Arguments of `gantry history`.
@@ -30,8 +29,7 @@ pub struct Arguments {
 
 /// Prints an image's layers and the commands that created them.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let path = format!("/images/{}/history", image_path(&arguments.image));
-    let layers: Vec<HistoryEntry> = context.client.get(path).await?;
+    let layers = context.client.call(ImageHistory { name: arguments.image }).await?;
     let now = Timestamp::now();
     let created_column =
         if arguments.human { ("CREATED", "CreatedSince") } else { ("CREATED AT", "CreatedAt") };

@@ -1,10 +1,11 @@
 //! `gantry import`
 
-use crate::client::{Call, Query, frames::Documents};
+use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::progress::{self, ProgressOutput};
 use clap::Args;
+use gantry_endpoints::docker::ImportImage;
 use gantry_model::reference::Reference;
 
 /// Arguments of `gantry import`.
@@ -30,18 +31,20 @@ pub struct Arguments {
 /// Creates a single-layer image from a tar archive.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let is_url = arguments.source.contains("://");
-    let mut query = Query::new()
-        .set("fromSrc", if is_url { &arguments.source } else { "-" })
-        .option("message", arguments.message)
-        .option("platform", arguments.platform);
-    if let Some(text) = &arguments.reference {
-        let reference = Reference::parse(text).map_err(|e| Error::invalid(e.to_string()))?;
-        query = query.set("repo", reference.familiar_name()).option("tag", reference.tag());
-    }
-    for change in &arguments.change {
-        query = query.set("changes", change);
-    }
-    let call = Call::post("/images/create").query(query);
+    let reference = arguments
+        .reference
+        .as_deref()
+        .map(Reference::parse)
+        .transpose()
+        .map_err(|e| Error::invalid(e.to_string()))?;
+    let call = Call::from(ImportImage {
+        source: if is_url { &arguments.source } else { "-" }.to_owned(),
+        repo: reference.as_ref().map(Reference::familiar_name),
+        tag: reference.as_ref().and_then(Reference::tag).map(str::to_owned),
+        message: arguments.message,
+        platform: arguments.platform,
+        changes: arguments.change,
+    });
     let call = match arguments.source.as_str() {
         _ if is_url => call,
         "-" => call.stream(tokio::io::stdin(), "application/x-tar"),
@@ -50,6 +53,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             call.stream(file, "application/x-tar")
         }
     };
-    let documents = Documents::new(context.client.send(call).await?.into_body());
-    progress::follow(documents, ProgressOutput::Stdout, |_| {}).await
+    progress::follow(call, ProgressOutput::Stdout, context).await
 }

@@ -1,12 +1,14 @@
 //! `gantry images`
 
-use crate::client::{Call, Query};
+use crate::client::parse_filters;
+use crate::command::settings::TruncatedListing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_api::image::{ImageManifest, ImageSummary, ManifestSize};
+use gantry_endpoints::docker::ListImages;
 use jiff::Timestamp;
 
 /// Arguments of `gantry images`.
@@ -18,18 +20,8 @@ pub struct Arguments {
     /// Show digests
     #[arg(long)]
     digests: bool,
-    /// Filter output based on conditions provided
-    #[arg(short, long)]
-    filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Don't truncate output
-    #[arg(long)]
-    no_trunc: bool,
-    /// Only show image IDs
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    listing: TruncatedListing,
     /// List multi-platform images as a tree
     #[arg(long, conflicts_with_all = ["digests", "format", "quiet"])]
     tree: bool,
@@ -40,17 +32,17 @@ pub struct Arguments {
 
 /// Lists images.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let mut filters = arguments.filter.clone();
+    let mut filters = arguments.listing.filter.clone();
     filters.extend(arguments.repository.iter().map(|name| format!("reference={name}")));
-    let query =
-        Query::new().flag("all", arguments.all).flag("manifests", arguments.tree).filters(&filters)?;
-    let images: Vec<ImageSummary> = context.client.json(Call::get("/images/json").query(query)).await?;
+    let request =
+        ListImages { all: arguments.all, manifests: arguments.tree, filters: parse_filters(&filters)? };
+    let images = context.client.call(request).await?;
     if arguments.tree {
-        return tree(&images, arguments.no_trunc).print(&ListOptions { format: None, quiet: false });
+        return tree(&images, arguments.listing.no_trunc).print(&ListOptions { format: None, quiet: false });
     }
-    let format = context.format(arguments.format.as_deref(), "imagesFormat")?;
+    let format = context.format(arguments.listing.format.as_deref(), "imagesFormat")?;
     list(&images, &arguments, Timestamp::now())
-        .print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
+        .print(&ListOptions { format: format.as_deref(), quiet: arguments.listing.quiet })
 }
 
 fn list(images: &[ImageSummary], arguments: &Arguments, now: Timestamp) -> List {
@@ -78,7 +70,7 @@ fn list(images: &[ImageSummary], arguments: &Arguments, now: Timestamp) -> List 
                 ("Repository", repository),
                 ("Tag", tag),
                 ("Digest", digest),
-                ("ID", if arguments.no_trunc { id.clone() } else { units::short_id(id) }),
+                ("ID", if arguments.listing.no_trunc { id.clone() } else { units::short_id(id) }),
                 ("CreatedSince", units::ago(now, created)),
                 ("CreatedAt", created.map(units::stamp).unwrap_or_else(|| "N/A".to_owned())),
                 ("Size", units::size(image.size)),

@@ -1,10 +1,11 @@
 //! `gantry load`
 
-use crate::client::{Call, Query, frames::Documents};
+use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::progress::{self, ProgressOutput};
 use clap::Args;
+use gantry_endpoints::docker::LoadImages;
 use std::path::PathBuf;
 
 /// Arguments of `gantry load`.
@@ -23,9 +24,8 @@ pub struct Arguments {
 
 /// Loads images from an archive.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let query =
-        Query::new().set("quiet", u8::from(arguments.quiet || !crate::terminal::stdout_is_terminal()));
-    let call = Call::post("/images/load").query(super::save::with_platforms(query, &arguments.platform)?);
+    let quiet = Some(arguments.quiet || !crate::terminal::stdout_is_terminal());
+    let call = Call::from(LoadImages { quiet, platform: super::save::platforms(&arguments.platform)? });
     let call = match &arguments.input {
         Some(path) => {
             let file =
@@ -37,6 +37,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         }
         None => call.stream(tokio::io::stdin(), "application/x-tar"),
     };
-    let documents = Documents::new(context.client.send(call).await?.into_body());
-    progress::follow(documents, ProgressOutput::Stdout, |_| {}).await
+    progress::follow(call, ProgressOutput::Stdout, context).await
 }

@@ -1,11 +1,12 @@
 //! `gantry pull`
 
-use crate::client::{Call, Query, frames::Documents};
+use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::progress::{self, ProgressOutput};
 use crate::table;
 use clap::Args;
+use gantry_endpoints::docker::PullImage;
 use gantry_model::reference::Reference;
 
 /// Arguments of `gantry pull`.
@@ -39,15 +40,19 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     {
         table::line("Using default tag: latest");
     }
-    let mut call = context.pull_request(Query::new(), &whole.familiar(), arguments.platform.as_deref())?;
-    if arguments.all_tags {
-        call = all_tags(context, &whole, arguments.platform.as_deref())?;
-    }
-    let documents = Documents::new(context.client.send(call).await?.into_body());
+    let call = match arguments.all_tags {
+        true => Call::from(PullImage {
+            image: whole.familiar_name(),
+            platform: arguments.platform,
+            ..Default::default()
+        })
+        .with_auth(context.config()?.header_for(&whole.familiar_name())?),
+        false => context.pull_request(&whole.familiar(), arguments.platform.as_deref(), None)?,
+    };
     progress::follow(
-        documents,
+        call,
         if arguments.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stdout },
-        |_| {},
+        context,
     )
     .await?;
     table::line(&whole.to_string());
@@ -56,11 +61,4 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 fn has_tag(image: &str) -> bool {
     image.rsplit('/').next().is_some_and(|last| last.contains(':'))
-}
-
-fn all_tags(context: &Context, reference: &Reference, platform: Option<&str>) -> Result<Call> {
-    let name = reference.familiar_name();
-    let auth = context.config()?.header_for(&name)?;
-    let query = Query::new().set("fromImage", name).option("platform", platform);
-    Ok(Call::post("/images/create").query(query).header_option("X-Registry-Auth", auth))
 }

@@ -1,13 +1,13 @@
 //! `gantry push`
 
 use crate::auth;
-use crate::client::{Call, Query, frames::Documents, image_path};
+use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::progress::{self, ProgressOutput};
 use crate::table;
-use base64::Engine as _;
 use clap::Args;
+use gantry_endpoints::docker::PushImage;
 use gantry_model::reference::Reference;
 
 /// Arguments of `gantry push`.
@@ -44,11 +44,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         table::line("Using default tag: latest");
     }
     let call = call(context, &reference, tag.as_deref(), arguments.platform.as_deref())?;
-    let documents = Documents::new(context.client.send(call).await?.into_body());
+
     progress::follow(
-        documents,
+        call,
         if arguments.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stdout },
-        |_| {},
+        context,
     )
     .await?;
     if arguments.quiet {
@@ -68,12 +68,8 @@ pub fn call(
     // The API requires the header even without credentials.
     let header = match context.config()?.header_for(&name)? {
         Some(header) => header,
-        None => base64::engine::general_purpose::URL_SAFE.encode(
-            auth::auth_config(&auth::Credentials::default(), &auth::server_key(reference.domain()))
-                .to_string(),
-        ),
+        None => auth::header(&auth::Credentials::default(), &auth::server_key(reference.domain())),
     };
-    let query = Query::new().option("tag", tag).option("platform", platform);
-    let path = format!("/images/{}/push", image_path(&name));
-    Ok(Call::post(path).query(query).header("X-Registry-Auth", header))
+    let request = PushImage { name, tag: tag.map(str::to_owned), platform: platform.map(str::to_owned) };
+    Ok(Call::from(request).with_auth(Some(header)))
 }

@@ -1,12 +1,11 @@
 //! `gantry rmi`
 
-use crate::client::{Call, Query, image_path};
 use crate::command::each::each;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table;
 use clap::Args;
-use gantry_api::image::ImageDeleted;
+use gantry_endpoints::docker::RemoveImage;
 
 /// Arguments of `gantry rmi`.
 #[derive(Debug, Args)]
@@ -25,9 +24,8 @@ pub struct Arguments {
 /// Removes each image.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     each(&arguments.images, async |name| {
-        let query = Query::new().flag("force", arguments.force).flag("noprune", arguments.no_prune);
-        let call = Call::delete(format!("/images/{}", image_path(name))).query(query);
-        match context.client.json::<Vec<ImageDeleted>>(call).await {
+        let request = RemoveImage { name: name.into(), force: arguments.force, noprune: arguments.no_prune };
+        match context.client.call(request).await {
             Err(error) if arguments.force && error.is_not_found() => eprintln!("{}", error.sentence()),
             answer => {
                 for change in answer? {

@@ -1,10 +1,11 @@
 //! `gantry save`
 
-use crate::client::{Call, Query, frames};
+use crate::client::{Call, frames};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::output_file::write_out;
 use clap::Args;
+use gantry_endpoints::docker::SaveImages;
 use gantry_model::platform::Platform;
 use std::path::{Path, PathBuf};
 
@@ -24,20 +25,19 @@ pub struct Arguments {
 
 /// Writes images as a tar archive.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let mut query = Query::new();
-    for image in &arguments.images {
-        query = query.set("names", image);
-    }
-    let query = with_platforms(query, &arguments.platform)?;
-    to_file_or_stdout(context, Call::get("/images/get").query(query), arguments.output.as_deref()).await
+    let request = SaveImages {
+        names: arguments.images,
+        platform: platforms(&arguments.platform)?,
+        ..Default::default()
+    };
+    to_file_or_stdout(context, request.into(), arguments.output.as_deref()).await
 }
 
-/// Adds one JSON-encoded `platform` parameter for each value of `--platform`.
-pub fn with_platforms(query: Query, platforms: &[String]) -> Result<Query> {
-    platforms.iter().try_fold(query, |query, text| {
-        let platform = Platform::parse(text).map_err(|error| Error::invalid(error.to_string()))?;
-        Ok(query.set("platform", serde_json::json!(platform)))
-    })
+/// Encodes platforms as the API's `platform` parameters.
+pub fn platforms(texts: &[String]) -> Result<Vec<String>> {
+    let parsed =
+        texts.iter().map(|text| Platform::parse(text).map_err(|error| Error::invalid(error.to_string())));
+    parsed.map(|platform| Ok(serde_json::json!(platform?).to_string())).collect()
 }
 
 /// Sends a request and writes the response body to a file or stdout. Fails if no file is given and stdout is

@@ -1,9 +1,9 @@
 //! `gantry tag`
 
-use crate::client::{Query, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
+use gantry_endpoints::docker::TagImage;
 use gantry_model::reference::Reference;
 
 /// Arguments of `gantry tag`.
@@ -24,6 +24,6 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if target.digest().is_some() {
         return Err(Error::invalid("refusing to create a tag with a digest reference"));
     }
-    let query = Query::new().set("repo", target.familiar_name()).option("tag", target.tag());
-    context.client.post(format!("/images/{}/tag", image_path(&arguments.source)), query).await.map(drop)
+    let (repo, tag) = (target.familiar_name(), target.tag().map(str::to_owned));
+    context.client.call(TagImage { name: arguments.source, repo, tag }).await
 }

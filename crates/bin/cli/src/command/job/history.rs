@@ -2,13 +2,11 @@
 
 use super::{find_run, graph, local, took};
 use crate::client::parse_filters;
-use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table::{Column, List, ListOptions};
 use clap::Args;
-use gantry_endpoints::jobs::ListJobRuns;
+use gantry_endpoints::jobs::{InspectJob, ListJobRuns};
 use gantry_model::job::{Attempt, Run, Shard};
 use std::collections::BTreeSet;
 
@@ -60,8 +58,8 @@ pub struct Arguments {
 
 /// Lists a job's runs, newest first.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let job = object(Kind::Job, &arguments.job, false, context).await?;
-    let zone = job.text("Settings.Zone");
+    let job = context.client.call(InspectJob { id: arguments.job.clone() }).await?;
+    let zone = &job.settings.zone;
     let list = if arguments.graph {
         let top = find_run(&arguments.job, arguments.run.as_deref().unwrap_or("last"), context).await?;
         runs(&RUNS, graph(&top, context).await?, zone)

@@ -4,12 +4,11 @@ use super::{list, local};
 use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::service::inspect::{Lines, container, placement, resources};
 use crate::context::Context;
-use crate::error::{Error, Result};
-use crate::json::JsonPath;
+use crate::error::Result;
 use crate::table;
+use gantry_endpoints::jobs::InspectJob;
 use gantry_model::duration;
 use gantry_model::job::{Job, ResidentTrigger};
-use serde::Deserialize;
 
 /// Prints jobs as JSON, or in human-readable form with `--pretty`.
 pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
@@ -17,13 +16,11 @@ pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
         return inspect::typed(arguments, Kind::Job, context).await;
     }
     for name in &arguments.names {
-        let read = inspect::object(Kind::Job, name, false, context).await?;
-        let job = Job::deserialize(&read)
-            .map_err(|source| Error::Answer { operation: format!("read job {name}"), source })?;
-        let (mut lines, task) = (settings(&job), read.at("Spec.TaskTemplate"));
-        placement(&mut lines, task.at("Placement"));
-        container(&mut lines, task.at("ContainerSpec"));
-        resources(&mut lines, task.at("Resources"));
+        let job = context.client.call(InspectJob { id: name.clone() }).await?;
+        let (mut lines, task) = (settings(&job), job.spec.unwrap_or_default().task_template);
+        placement(&mut lines, &task.placement);
+        container(&mut lines, &task.container_spec.unwrap_or_default());
+        resources(&mut lines, &task.resources);
         table::out(&lines.0);
     }
     Ok(())

@@ -61,7 +61,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 pub async fn print(run: &Run, options: JobRunLogs, context: &Context) -> Result<Result<()>> {
     let (id, run) = (run.job.clone(), run.number.to_string());
     let request = JobRunLogs { id, run, stdout: true, stderr: true, ..options };
-    let reader = match context.client.send(request.into()).await {
+    let reader = match context.client.send(request).await {
         Ok(response) => frames::reader(response),
         Err(error) => return Ok(Err(error)),
     };

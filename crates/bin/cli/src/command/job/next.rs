@@ -1,13 +1,12 @@
 //! `gantry job next`
 
-use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
-use gantry_endpoints::jobs::{NextJobTimes, PreviewSchedule};
+use gantry_endpoints::jobs::{InspectJob, NextJobTimes, PreviewSchedule};
+use gantry_model::job::JobState;
 use jiff::Timestamp;
 
 /// Arguments of `gantry job next`.
@@ -39,9 +38,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let count = Some(arguments.count);
     let times = match &arguments.job {
         Some(job) => {
-            if let state @ ("paused" | "stopped") =
-                object(Kind::Job, job, false, context).await?.text("State")
-            {
+            let state = context.client.call(InspectJob { id: job.clone() }).await?.state;
+            if matches!(state, JobState::Paused | JobState::Stopped) {
                 eprintln!("job {job} is {state}, so it will not run at these times");
             }
             context.client.call(NextJobTimes { id: job.clone(), count, from }).await?

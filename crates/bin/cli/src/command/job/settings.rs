@@ -1,10 +1,10 @@
 //! Job-specific flags of `job create` and `job update`. Each is stored as a service label and validated by
 //! the managers.
 
-use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::{Arg, Args};
+use gantry_endpoints::jobs::InspectJob;
 use gantry_model::job::{JobSpec, PREFIX, SINGLETON_LABEL};
 use gantry_model::service::ServiceSpec;
 
@@ -112,11 +112,11 @@ impl JobSettings {
             .map_err(|error| Error::invalid(error.to_string()))?
             .filter(|_| !self.after.is_empty());
         for leader in job.iter().flat_map(|job| &job.after).filter(|leader| leader.job != spec.name) {
-            object(Kind::Job, &leader.job, false, context).await.map_err(|error| {
-                match error.is_not_found() {
-                    true => Error::invalid(format!("--after: no such job: {}", leader.job)),
-                    false => error,
-                }
+            context.client.call(InspectJob { id: leader.job.clone() }).await.map_err(|error| match error
+                .is_not_found()
+            {
+                true => Error::invalid(format!("--after: no such job: {}", leader.job)),
+                false => error,
             })?;
         }
         Ok(())

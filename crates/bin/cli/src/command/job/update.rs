@@ -1,11 +1,11 @@
 //! `gantry job update`
 
 use super::settings::{JobSettings, with_flags};
-use crate::command::inspect::{Kind, object};
 use crate::command::service::update;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
+use gantry_endpoints::jobs::InspectJob;
 
 /// Arguments of `gantry job update`.
 #[derive(Debug, Args)]
@@ -20,7 +20,7 @@ pub struct Arguments {
 /// Updates a job without affecting its running containers.
 pub async fn run(Arguments { settings, service }: Arguments, context: &Context) -> Result<()> {
     // Check that the target is a job, so that a typo cannot convert a regular service into one.
-    object(Kind::Job, &service.service, false, context).await?;
+    context.client.call(InspectJob { id: service.service.clone() }).await?;
     update::update(&service, async |spec| settings.apply(spec, context).await, context)
         .await
         .map_err(with_flags)

@@ -1,12 +1,12 @@
 //! `gantry network connect`
 
-use crate::client::{Call, segment};
 use crate::context::Context;
 use crate::error::Result;
 use crate::syntax;
 use crate::syntax::network::NetworkOption;
 use clap::Args;
-use serde_json::json;
+use gantry_api::container::ConnectBody;
+use gantry_endpoints::docker::ConnectNetwork;
 
 /// Arguments of `gantry network connect`.
 #[derive(Debug, Args)]
@@ -51,7 +51,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         gateway_priority: arguments.gw_priority,
         mac: String::new(),
     };
-    let body = json!({"Container": arguments.container, "EndpointConfig": option.endpoint()});
-    let path = format!("/networks/{}/connect", segment(&arguments.network));
-    context.client.execute(Call::post(path).json(&body)).await
+    let body = ConnectBody {
+        container: arguments.container,
+        endpoint_config: Some(option.endpoint()),
+        force: false,
+    };
+    context.client.call(ConnectNetwork { id: arguments.network, body }).await
 }

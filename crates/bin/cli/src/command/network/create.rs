@@ -1,11 +1,11 @@
 //! `gantry network create`
 
-use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{syntax, table};
 use clap::Args;
-use gantry_api::network::NetworkCreateResponse;
+use gantry_api::network::NetworkCreateBody;
+use gantry_endpoints::docker::CreateNetwork;
 use gantry_model::network::{ConfigFrom, Ipam, IpamConfig, NetworkSpec};
 use std::net::IpAddr;
 
@@ -70,12 +70,8 @@ pub struct Arguments {
 
 /// Creates a network and prints its ID.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let spec = spec(&arguments)?;
-    let mut body = serde_json::to_value(&spec)
-        .map_err(|source| Error::Answer { operation: "encode the request".into(), source })?;
-    body["CheckDuplicate"] = serde_json::Value::Bool(true);
-    let answer: NetworkCreateResponse =
-        context.client.json(Call::post("/networks/create").json(&body)).await?;
+    let body = NetworkCreateBody { spec: spec(&arguments)?, check_duplicate: Some(true) };
+    let answer = context.client.call(CreateNetwork { body }).await?;
     if !answer.warning.is_empty() {
         eprintln!("WARNING: {}", answer.warning);
     }

@@ -1,34 +1,17 @@
 //! `gantry network ls`
 
-use crate::client::{Call, Query};
+use crate::client::parse_filters;
+use crate::command::settings::TruncatedListing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List, ListOptions};
 use crate::units;
-use clap::Args;
-use gantry_api::network::NetworkInspect;
-
-/// Arguments of `gantry network ls`.
-#[derive(Debug, Args)]
-pub struct Arguments {
-    /// Provide filter values (e.g. "driver=bridge")
-    #[arg(short, long)]
-    filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Do not truncate the output
-    #[arg(long)]
-    no_trunc: bool,
-    /// Only display network IDs
-    #[arg(short, long)]
-    quiet: bool,
-}
+use gantry_endpoints::docker::ListNetworks;
 
 /// Lists networks.
-pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let query = Query::new().filters(&arguments.filter)?;
-    let mut networks: Vec<NetworkInspect> = context.client.json(Call::get("/networks").query(query)).await?;
+pub async fn run(arguments: TruncatedListing, context: &Context) -> Result<()> {
+    let mut networks =
+        context.client.call(ListNetworks { filters: parse_filters(&arguments.filter)? }).await?;
     let format = context.format(arguments.format.as_deref(), "networksFormat")?;
     networks.sort_by(|a, b| units::natural(&a.name, &b.name));
     let mut list =

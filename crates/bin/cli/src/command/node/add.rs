@@ -1,16 +1,14 @@
 //! `gantry node add`
 
-use crate::client::{Call, segment};
 use crate::command::each::each;
 use crate::command::node::update::change;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::host::Ssh;
-use crate::json::JsonPath;
 use clap::Args;
+use gantry_endpoints::docker::{GetInfo, InspectNode, InspectSwarm};
 use gantry_model::node::{Availability, Node, NodeRole, NodeState, Reachability};
 use gantry_resources::node_rollout::INSTALL_PACKAGE;
-use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -61,22 +59,18 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let package = arguments.package.as_deref().map(read).transpose()?;
     let config = arguments.daemon_config.as_deref().map(read).transpose()?;
     arguments.hosts.iter().try_for_each(|host| parse(host).map(drop))?;
-    let info: Value = context.client.get("/info").await?;
-    if info.text("Swarm.LocalNodeState") == "inactive" {
+    let info = context.client.call(GetInfo {}).await?;
+    if info.swarm.is_inactive() {
         return Err(Error::invalid(
             "cannot add nodes: this node is not in a cluster. Run `gantry swarm init` first",
         ));
     }
-    let swarm: Value = context.client.get("/swarm").await?;
-    let token = swarm.text(if arguments.role == NodeRole::Manager {
-        "JoinTokens.Manager"
-    } else {
-        "JoinTokens.Worker"
-    });
+    let tokens = context.client.call(InspectSwarm {}).await?.join_tokens;
+    let token = if arguments.role == NodeRole::Manager { tokens.manager } else { tokens.worker };
     if token.is_empty() {
         return Err(Error::invalid("cannot add nodes: you may not read the cluster's join tokens"));
     }
-    let own = node(info.text("Swarm.NodeID"), context).await?;
+    let own = context.client.call(InspectNode { id: info.swarm.node_id }).await?;
     let manager = own.manager_status.map(|status| status.addr).unwrap_or_default();
     let add = async |host: &str| {
         let ssh = parse(host)?;
@@ -117,13 +111,9 @@ fn parse(host: &str) -> Result<Ssh> {
     Ssh::parse(rest).map_err(|error| invalid(error.to_string()))
 }
 
-async fn node(id: &str, context: &Context) -> Result<Node> {
-    context.client.get(format!("/nodes/{}", segment(id))).await
-}
-
 /// Waits until a node is ready, and finishes its setup unless an earlier run or an operator has changed it.
 async fn activate(id: &str, labels: &[String], context: &Context) -> Result<Node> {
-    let mut watch = context.client.watch_json(Call::get(format!("/nodes/{}", segment(id))));
+    let mut watch = context.client.watch(InspectNode { id: id.into() });
     let ready = watch.find(|node: Node| {
         let reachability = node.manager_status.as_ref().and_then(|status| status.reachability);
         let has_role = node.spec.role == NodeRole::Worker || reachability == Some(Reachability::Reachable);

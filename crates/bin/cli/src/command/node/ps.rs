@@ -1,10 +1,8 @@
 //! `gantry node ps`
 
-use crate::command::inspect::{Kind, object};
-use crate::command::tasks;
+use crate::command::{inspect, tasks};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use clap::Args;
 
 /// Arguments of `gantry node ps`.
@@ -22,8 +20,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let names = if arguments.nodes.is_empty() { vec!["self".to_owned()] } else { arguments.nodes };
     let mut filters = Vec::new();
     for name in &names {
-        let node = object(Kind::Node, name, false, context).await?;
-        filters.push(format!("node={}", node.text("ID")));
+        let node = inspect::node(name, context).await?;
+        filters.push(format!("node={}", node.id));
     }
     tasks::print(&arguments.view, filters, context).await
 }

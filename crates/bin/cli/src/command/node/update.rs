@@ -1,17 +1,17 @@
 //! `gantry node update`
 
-use crate::client::{Call, Query, segment};
-use crate::command::inspect::{Kind, object};
+use crate::client::parse_filters;
+use crate::command::inspect;
 use crate::command::volume::mv;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::{syntax, table};
 use clap::Args;
+use gantry_endpoints::docker::{ListTasks, UpdateNode};
 use gantry_endpoints::resources::ListBoundVolumes;
-use gantry_model::node::{Availability, NodeRole, NodeSpec};
+use gantry_model::node::{Availability, Node, NodeRole, NodeSpec};
+use gantry_model::task::Task;
 use gantry_resources::volume::Volume;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Arguments of `gantry node update`.
@@ -46,12 +46,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         if !is_drain {
             return Err(Error::invalid("--move-volumes requires --availability drain"));
         }
-        let tasks = live_tasks(&arguments.node, context).await?;
-        let pinned: BTreeSet<&str> = tasks
-            .iter()
-            .filter(|task| !pinned_paths(task).is_empty())
-            .map(|task| task.text("GantryServiceName"))
-            .collect();
+        let filters =
+            parse_filters(&[format!("node={}", arguments.node), "desired-state=running".to_owned()])?;
+        let tasks = context.client.call(ListTasks { filters }).await?;
+        let pinned: BTreeSet<&str> =
+            tasks.iter().filter(|task| is_pinned(task)).map(|task| task.service_name.as_str()).collect();
         if !pinned.is_empty() {
             return Err(Error::invalid(format!(
                 "node {} was not drained because these services use host paths, which cannot be moved: {}. \
@@ -89,21 +88,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     Ok(())
 }
 
-async fn live_tasks(node: &str, context: &Context) -> Result<Vec<Value>> {
-    let query = Query::new().filters(&[format!("node={node}"), "desired-state=running".to_owned()])?;
-    context.client.json(Call::get("/tasks").query(query)).await
-}
-
 /// Lists the services and jobs whose data pins them to one of `nodes`. Each entry has the form
 /// `SERVICE (VOLUME, ...)`. The parentheses list the volumes and host paths that hold the data.
 pub async fn bound_services(nodes: &[String], context: &Context) -> Result<BTreeSet<String>> {
     let mut ids = BTreeSet::new();
     for node in nodes {
-        ids.insert(object(Kind::Node, node, false, context).await?.text("ID").to_owned());
+        ids.insert(inspect::node(node, context).await?.id);
     }
     let mut bound = BTreeMap::<String, Vec<String>>::new();
     let volumes = context.client.call(ListBoundVolumes {}).await?;
-    for volume in volumes.into_iter().filter(|volume| ids.contains(volume.node_id.as_str())) {
+    for volume in volumes.into_iter().filter(|volume| ids.contains(&volume.node_id)) {
         let name = Volume::host_path(&volume.name).map_or_else(|| volume.name.clone(), |it| it.path);
         for service in volume.services {
             bound.entry(service).or_default().push(name.clone());
@@ -112,15 +106,10 @@ pub async fn bound_services(nodes: &[String], context: &Context) -> Result<BTree
     Ok(bound.iter().map(|(service, names)| format!("{service} ({})", names.join(", "))).collect())
 }
 
-/// Returns the host paths that pin a task to its node.
-fn pinned_paths(task: &Value) -> Vec<String> {
-    if task.int("Slot") == 0 {
-        return Vec::new();
-    }
-    let labels = serde_json::from_value(task.at("GantryServiceLabels").clone()).unwrap_or_default();
-    let spec = serde_json::from_value(task.at("Spec").clone()).unwrap_or_default();
-    let records = Volume::host_path_records(&labels, &spec);
-    records.iter().filter_map(|record| Some(Volume::host_path(record)?.path)).collect()
+/// Returns whether host paths bind a task to its node.
+fn is_pinned(task: &Task) -> bool {
+    let records = || Volume::host_path_records(&task.service_labels, &task.spec);
+    task.slot != 0 && records().iter().any(|record| Volume::host_path(record).is_some())
 }
 
 fn apply(arguments: &Arguments, spec: &mut NodeSpec) -> Result<()> {
@@ -163,11 +152,7 @@ pub async fn change(
     context: &Context,
     operation: impl Fn(&mut NodeSpec) -> Result<()>,
 ) -> Result<()> {
-    let current = object(Kind::Node, node, false, context).await?;
-    let mut spec: NodeSpec = serde_json::from_value(current.at("Spec").clone())
-        .map_err(|source| Error::Answer { operation: format!("read the node {node}"), source })?;
+    let Node { id, version, mut spec, .. } = inspect::node(node, context).await?;
     operation(&mut spec)?;
-    let query = Query::new().set("version", current.int("Version.Index"));
-    let path = format!("/nodes/{}/update", segment(current.text("ID")));
-    context.client.execute(Call::post(path).query(query).json(&spec)).await
+    context.client.call(UpdateNode { id: id.to_string(), version: Some(version.index), body: spec }).await
 }

@@ -1,11 +1,12 @@
 //! `gantry plugin create`
 
-use crate::client::{Call, Query};
+use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::pipe::pipe;
 use crate::table;
 use clap::Args;
+use gantry_endpoints::docker::CreatePlugin;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -30,7 +31,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let (archive, writer) =
         pipe(move |to| pack(&dir, to).map_err(Error::io(format!("archive {}", dir.display()))));
-    let call = Call::post("/plugins/create").query(Query::new().set("name", &plugin));
+    let call = Call::from(CreatePlugin { name: plugin.clone() });
     let sent = context.client.execute(call.stream(archive, "application/x-tar")).await;
     writer.end().await.and(sent).map(|()| table::line(&plugin))
 }

@@ -1,15 +1,16 @@
 //! `gantry plugin install` and `upgrade`
 
-use super::{enable, path, set, signed_in, transfer};
-use crate::client::{Call, Query};
+use super::transfer;
 use crate::command::prompt::confirmed;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
+use gantry_api::plugin::Privilege;
+use gantry_endpoints::docker::{
+    EnablePlugin, InspectPlugin, PluginPrivileges, PullPlugin, RemovePlugin, SetPlugin, UpgradePlugin,
+};
 use gantry_model::reference::Reference;
-use serde_json::Value;
 
 /// Arguments of `install`.
 #[derive(Debug, Args)]
@@ -54,15 +55,24 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let remote = parse(&arguments.plugin)?;
     let own = || format!("{}:{}", remote.familiar_name(), remote.tag().unwrap_or("latest"));
     let name = arguments.alias.unwrap_or_else(own);
-    let query = Query::new().set("name", &name);
-    download("/plugins/pull", query, &arguments.plugin, arguments.grant_all_permissions, context).await?;
+    let body = grant(&arguments.plugin, arguments.grant_all_permissions, context).await?;
+    transfer(
+        PullPlugin { remote: arguments.plugin.clone(), name: name.clone(), body },
+        &arguments.plugin,
+        context,
+    )
+    .await?;
     let set_up = async {
-        set(&name, &arguments.settings, context).await?;
-        if arguments.disable { Ok(()) } else { enable(&name, 0, context).await }
+        context.client.call(SetPlugin { name: name.clone(), body: arguments.settings }).await?;
+        if arguments.disable {
+            Ok(())
+        } else {
+            context.client.call(EnablePlugin { name: name.clone(), timeout: Some(0) }).await
+        }
     };
     if let Err(error) = set_up.await {
         // Report the original error rather than a cleanup failure.
-        let _ = context.client.execute(Call::delete(path(&name, ""))).await;
+        let _ = context.client.call(RemovePlugin { name, force: false }).await;
         return Err(error);
     }
     table::line(&format!("Installed plugin {}", arguments.plugin));
@@ -71,9 +81,9 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
 
 /// Upgrades a plugin.
 pub async fn upgrade(arguments: Upgrade, context: &Context) -> Result<()> {
-    let plugin: Value = context.client.get(path(&arguments.plugin, "/json")).await?;
-    let name = plugin.text("Name");
-    let origin = parse(Some(plugin.text("PluginReference")).filter(|it| !it.is_empty()).unwrap_or(name))?;
+    let plugin = context.client.call(InspectPlugin { name: arguments.plugin }).await?;
+    let name = &plugin.name;
+    let origin = parse(Some(&plugin.plugin_reference).filter(|it| !it.is_empty()).unwrap_or(name))?;
     let remote = arguments.remote.as_deref().map_or(Ok(origin.clone()), parse)?.with_default_tag();
     table::line(&format!("Upgrading plugin {name} from {} to {}", origin.familiar(), remote.familiar()));
     if remote.name() != origin.name()
@@ -83,23 +93,22 @@ pub async fn upgrade(arguments: Upgrade, context: &Context) -> Result<()> {
         return Err(Error::invalid("the upgrade was canceled"));
     }
     let remote = remote.familiar();
-    download(&path(name, "/upgrade"), Query::new(), &remote, arguments.grant_all_permissions, context)
-        .await?;
+    let body = grant(&remote, arguments.grant_all_permissions, context).await?;
+    transfer(UpgradePlugin { name: name.clone(), remote: remote.clone(), body }, &remote, context).await?;
     table::line(&format!("Upgraded plugin {name} to {remote}"));
     Ok(())
 }
 
-/// Prompts the user to grant the plugin's privileges, then asks the daemon to pull the plugin.
-async fn download(path: &str, query: Query, remote: &str, grant_all: bool, context: &Context) -> Result<()> {
-    let ask = Call::get("/plugins/privileges").query(Query::new().set("remote", remote));
-    let privileges: Vec<Value> = context.client.json(signed_in(ask, remote, context)?).await?;
+/// Returns the privileges that a plugin asks for, once the user has granted them.
+async fn grant(remote: &str, grant_all: bool, context: &Context) -> Result<Vec<Privilege>> {
+    let (request, auth) = (PluginPrivileges { remote: remote.into() }, context.config()?.header_for(remote)?);
+    let privileges = context.client.call_with_auth(request, auth).await?.unwrap_or_default();
     if !grant_all && !privileges.is_empty() {
         table::line(&format!("Plugin {remote:?} is requesting the following privileges:"));
         for privilege in &privileges {
             // Escape control characters so that a plugin cannot hide a privilege from the prompt.
-            let values = privilege.list("Value").iter().filter_map(Value::as_str);
-            let values: Vec<String> = values.map(|value| value.escape_debug().to_string()).collect();
-            table::line(&format!(" - {}: [{}]", privilege.text("Name"), values.join(" ")));
+            let values = Vec::from_iter(privilege.value.iter().map(|value| value.escape_debug().to_string()));
+            table::line(&format!(" - {}: [{}]", privilege.name, values.join(" ")));
         }
         if !confirmed("Do you grant the above permissions?")? {
             return Err(Error::invalid(format!(
@@ -107,6 +116,5 @@ async fn download(path: &str, query: Query, remote: &str, grant_all: bool, conte
             )));
         }
     }
-    let call = Call::post(path).query(query.set("remote", remote)).json(&privileges);
-    transfer(signed_in(call, remote, context)?, context).await
+    Ok(privileges)
 }

@@ -1,14 +1,15 @@
 //! Waits for a service to converge, showing progress until all tasks are running and stable.
 
-use crate::client::{Call, Query, segment};
-use crate::command::node::list::availability;
+use crate::client::parse_filters;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
-use gantry_deploy::project::{awaits_promotion, is_transient, settled};
+use gantry_deploy::project::settled;
+use gantry_endpoints::docker::{InspectNode, InspectService, ListNodes, ListTasks};
+use gantry_model::node::{Availability, Node, NodeState};
+use gantry_model::service::{Service, ServiceMode, UpdateState, UpdateStatus};
+use gantry_model::task::{Task, TaskState};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -60,14 +61,14 @@ pub async fn wait(id: &str, quiet: bool, context: &Context) -> Result<()> {
 async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
     let mut view = View::new(quiet);
     let mut stable_since: Option<Instant> = None;
-    let mut services = context.client.watch_json(Call::get(format!("/services/{}", segment(id))));
-    let mut service: Value = services.next().await?;
-    if is_transient(&service) {
+    let mut services = context.client.watch(InspectService { id: id.into() });
+    let mut service = services.next().await?;
+    if gantry_model::job::is_transient(&service.spec) {
         return Ok(());
     }
-    let query = Query::new().filters(&[format!("service={}", service.text("ID"))])?;
-    let mut task_lists = context.client.watch_json(Call::get("/tasks").query(query));
-    let mut tasks: Vec<Value> = task_lists.next().await?;
+    let filters = parse_filters(&[format!("service={}", service.id)])?;
+    let mut task_lists = context.client.watch(ListTasks { filters });
+    let mut tasks = task_lists.next().await?;
     let (mut up, mut up_at) = (usable_nodes(&service, context).await?, Instant::now());
     loop {
         // The tasks of a global service change far more often than its nodes. The watches report an outage.
@@ -77,10 +78,10 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
         let progress = progress(&service, &tasks, &up);
         let mut next_tick = TICK;
         view.show(&progress);
-        if awaits_promotion(&service) {
+        if service.awaits_promotion() {
             settled(context).await?;
             view.finish();
-            table::line(service.text("UpdateStatus.Message"));
+            table::line(service.update_status.as_ref().map_or("", |it| &it.message));
             return Ok(());
         }
         let update = Update::from_service(&service);
@@ -93,7 +94,7 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
             let since = *stable_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= monitor {
                 settled(context).await?;
-                view.verified(service.text("Spec.Name"));
+                view.verified(&service.spec.name);
                 return update.outcome();
             }
             let remaining = monitor.saturating_sub(since.elapsed());
@@ -113,14 +114,12 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
 /// Returns whether the service has a task that mounts a volume and is still shutting down. Such a task may
 /// still write to the volume. The command waits for the task because users often scale a service to zero and
 /// then immediately copy its volume.
-async fn has_stopping_writer(tasks: &[Value], context: &Context) -> bool {
-    for task in tasks.iter().filter(|task| matches!(task.text("DesiredState"), "shutdown" | "remove")) {
-        if STATES.contains(&task.text("Status.State"))
-            && !task.list("Status.ContainerStatus.GantryVolumes").is_empty()
-        {
+async fn has_stopping_writer(tasks: &[Task], context: &Context) -> bool {
+    for task in tasks.iter().filter(|task| is_unwanted(task)) {
+        if !task.status.state.is_terminal() && !task.reported_volumes().is_empty() {
             // A node that is down would never report that the task stopped.
-            let node = context.client.get::<Value>(format!("/nodes/{}", segment(task.text("NodeID")))).await;
-            if node.is_ok_and(|node| node.text("Status.State") == "ready") {
+            let node = context.client.call(InspectNode { id: task.node_id.to_string() }).await;
+            if node.is_ok_and(|node| node.status.state == NodeState::Ready) {
                 return true;
             }
         }
@@ -132,11 +131,11 @@ async fn has_stopping_writer(tasks: &[Value], context: &Context) -> bool {
 ///
 /// Returns zero for a job. Also returns zero after an update, because the update itself has already monitored
 /// the tasks.
-fn monitor(service: &Value, update: &Update, progress: &Progress) -> Duration {
+fn monitor(service: &Service, update: &Update, progress: &Progress) -> Duration {
     if progress.job || progress.wanted == 0 || matches!(update, Update::Ended { .. }) {
         return Duration::ZERO;
     }
-    match service.int("Spec.UpdateConfig.Monitor") {
+    match service.spec.update_config.as_ref().map_or(0, |it| it.monitor) {
         nanos if nanos > 0 => Duration::from_nanos(nanos.unsigned_abs()),
         _ => DEFAULT_MONITOR,
     }
@@ -152,15 +151,16 @@ enum Update {
 }
 
 impl Update {
-    fn from_service(service: &Value) -> Update {
-        let message = service.text("UpdateStatus.Message").to_owned();
-        match service.text("UpdateStatus.State") {
-            "updating" | "rollback_started" => Update::Running,
-            "paused" => Update::Paused(format!("service update paused: {message}")),
-            "rollback_paused" => Update::Paused(format!("service rollback paused: {message}")),
-            "completed" => Update::Ended { rolled_back: false, message },
-            "rollback_completed" => Update::Ended { rolled_back: true, message },
-            _ => Update::None,
+    fn from_service(service: &Service) -> Update {
+        let Some(UpdateStatus { state, message, .. }) = service.update_status.clone() else {
+            return Update::None;
+        };
+        match state {
+            UpdateState::Updating | UpdateState::RollbackStarted => Update::Running,
+            UpdateState::Paused => Update::Paused(format!("service update paused: {message}")),
+            UpdateState::RollbackPaused => Update::Paused(format!("service rollback paused: {message}")),
+            UpdateState::Completed => Update::Ended { rolled_back: false, message },
+            UpdateState::RollbackCompleted => Update::Ended { rolled_back: true, message },
         }
     }
 
@@ -184,75 +184,81 @@ impl Update {
 }
 
 /// Returns the IDs of the nodes that can run a task of a global service, or none for other services.
-async fn usable_nodes(service: &Value, context: &Context) -> Result<Vec<String>> {
+async fn usable_nodes(service: &Service, context: &Context) -> Result<Vec<String>> {
     if !is_global(service) {
         return Ok(Vec::new());
     }
-    let nodes: Value = context.client.get("/nodes").await?;
-    let usable = |n: &&Value| n.text("Status.State") == "ready" && availability(n) == "Active";
-    Ok(nodes.list("").iter().filter(usable).map(|n| n.text("ID").to_owned()).collect())
+    let usable =
+        |node: &Node| node.status.state == NodeState::Ready && node.availability() == Availability::Active;
+    Ok(context
+        .client
+        .call(ListNodes::default())
+        .await?
+        .into_iter()
+        .filter(usable)
+        .map(|node| node.id.to_string())
+        .collect())
 }
 
-fn is_global(service: &Value) -> bool {
-    !service.at("Spec.Mode.Global").is_null() || !service.at("Spec.Mode.GlobalJob").is_null()
+fn is_global(service: &Service) -> bool {
+    matches!(service.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob)
+}
+
+fn is_unwanted(task: &Task) -> bool {
+    matches!(task.desired_state, TaskState::Shutdown | TaskState::Remove)
 }
 
 /// Returns whether a task matches its service's current spec. A task matches if it has the same spec version
 /// or the same task template as the service. The second check is needed because an update that leaves the
 /// template unchanged does not update the task's version.
-pub fn is_current(task: &Value, service: &Value) -> bool {
-    task.int("GantrySpecVersion") == service.int("GantrySpecVersion")
-        || (!task.at("Spec").is_null() && task.at("Spec") == service.at("Spec.TaskTemplate"))
+pub fn is_current(task: &Task, service: &Service) -> bool {
+    task.spec_version == service.spec_version || *task.spec == service.spec.task_template
 }
 
-fn progress(service: &Value, tasks: &[Value], up: &[String]) -> Progress {
-    let mode = service.at("Spec.Mode");
-    let global = is_global(service);
-    let job = !mode.at("ReplicatedJob").is_null() || !mode.at("GlobalJob").is_null();
-    let current = |task: &Value| is_current(task, service);
-    let mut newest: BTreeMap<String, &Value> = BTreeMap::new();
-    let mut failed: BTreeMap<String, &Value> = BTreeMap::new();
+fn progress(service: &Service, tasks: &[Task], up: &[String]) -> Progress {
+    let (global, job) = (is_global(service), service.spec.mode.is_job());
+    let current = |task: &Task| is_current(task, service);
+    let mut newest: BTreeMap<String, &Task> = BTreeMap::new();
+    let mut failed: BTreeMap<String, &Task> = BTreeMap::new();
     for task in tasks {
-        if global && !up.iter().any(|id| id == task.text("NodeID")) {
+        if global && !up.iter().any(|id| id == task.node_id.as_str()) {
             continue;
         }
-        let wanted = task.text("DesiredState");
-        let ended = matches!(wanted, "shutdown" | "remove") || (!job && wanted == "complete");
-        let failure = !task.text("Status.Err").is_empty() && current(task);
+        let ended = is_unwanted(task) || (!job && task.desired_state == TaskState::Complete);
+        let failure = !task.status.err.is_empty() && current(task);
         let of_slot = match (ended, failure) {
             (false, _) => &mut newest,
             (true, true) => &mut failed,
             (true, false) => continue,
         };
-        let slot = if global { task.text("NodeID").to_owned() } else { format!("{:06}", task.int("Slot")) };
+        let slot = if global { task.node_id.to_string() } else { format!("{:06}", task.slot) };
         let entry = of_slot.entry(slot).or_insert(task);
-        if task.text("CreatedAt") > entry.text("CreatedAt") {
+        if task.created_at > entry.created_at {
             *entry = task;
         }
     }
-    let replicas = mode.at("Replicated.Replicas").as_u64();
-    // The autoscaler's replica count overrides the one in the spec.
-    let replicas = replicas.map(|own| service.at("GantryScale.Replicas").as_u64().unwrap_or(own));
-    let is_stopped = super::update::read_spec(service).is_ok_and(|spec| spec.is_stopped());
-    let wanted = match (mode.at("ReplicatedJob.TotalCompletions").as_u64(), replicas) {
+    let wanted = match service.spec.mode {
         // Constraints may exclude nodes from a global service, so count only nodes that have a task.
         _ if global && !newest.is_empty() => newest.len(),
         _ if global => usize::from(!up.is_empty()),
-        (Some(total), _) => total as usize,
-        (None, Some(_)) if is_stopped => 0,
-        (None, Some(replicas)) => replicas as usize,
-        (None, None) => 1,
+        ServiceMode::ReplicatedJob { total_completions, .. } => total_completions as usize,
+        _ if service.spec.is_stopped() => 0,
+        // The autoscaler's replica count overrides the one in the spec.
+        ServiceMode::Replicated { replicas } => {
+            service.scale.as_ref().map_or(replicas, |it| it.replicas) as usize
+        }
+        ServiceMode::Global | ServiceMode::GlobalJob => 1,
     };
-    let state = |(slot, task): (String, &Value)| {
-        let state = task.text("Status.State");
+    let state = |(slot, task): (String, &Task)| {
+        let state = task.status.state.as_str();
         // A running task with an outdated spec does not count as converged.
         let outdated = !current(task) && state == "running";
         let state = if outdated { "outdated" } else { state };
         // The previous task's error is more informative than the state of its replacement.
         let before =
-            failed.get(&slot).filter(|_| state != "running").map_or("", |task| task.text("Status.Err"));
+            failed.get(&slot).filter(|_| state != "running").map_or("", |task| task.status.err.as_str());
         let error =
-            Some(task.text("Status.Err")).filter(|text| !text.is_empty()).unwrap_or(before).to_owned();
+            Some(task.status.err.as_str()).filter(|text| !text.is_empty()).unwrap_or(before).to_owned();
         (slot, (state.to_owned(), error))
     };
     Progress { wanted, slots: newest.into_iter().map(state).collect(), job }
@@ -386,13 +392,22 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn task(slot: i64, created: &str, desired: &str, state: &str) -> Value {
-        json!({"Slot": slot, "NodeID": "n", "CreatedAt": created, "DesiredState": desired, "Status": {"State": state}})
+    fn task(slot: i64, created: &str, desired: &str, state: &str) -> Task {
+        let created = match created {
+            "a" => "2024-01-01T00:00:00Z",
+            "b" => "2024-01-01T00:01:00Z",
+            time => time,
+        };
+        serde_json::from_value(json!({"Slot": slot, "NodeID": "n", "CreatedAt": created, "DesiredState": desired, "Status": {"State": state}, "Spec": {"ForceUpdate": 1}})).unwrap()
+    }
+
+    fn parse(service: impl ToString) -> Service {
+        serde_json::from_str(&service.to_string()).unwrap()
     }
 
     #[test]
     fn the_newest_task_of_each_slot_counts() {
-        let service = json!({"Spec": {"Mode": {"Replicated": {"Replicas": 2}}}});
+        let service = parse(json!({"Spec": {"Mode": {"Replicated": {"Replicas": 2}}}}));
         let tasks = [
             task(1, "2024-01-01T00:00:00Z", "shutdown", "running"),
             task(1, "2024-01-01T00:01:00Z", "running", "starting"),
@@ -400,7 +415,7 @@ mod tests {
         ];
         let found = progress(&service, &tasks, &[]);
         assert_eq!((found.done(), found.wanted, found.converged()), (1, 2, false));
-        let scaled_down = json!({"Spec": {"Mode": {"Replicated": {"Replicas": 1}}}});
+        let scaled_down = parse(json!({"Spec": {"Mode": {"Replicated": {"Replicas": 1}}}}));
         let both = [task(1, "a", "running", "running"), task(2, "a", "running", "running")];
         assert!(!progress(&scaled_down, &both, &[]).converged());
         assert!(progress(&service, &both, &[]).converged());
@@ -408,17 +423,18 @@ mod tests {
 
     #[test]
     fn a_task_of_an_older_specification_does_not_count() {
-        let service = json!({"GantrySpecVersion": 2, "Spec": {"Mode": {"Replicated": {"Replicas": 1}}}});
+        let service =
+            parse(json!({"GantrySpecVersion": 2, "Spec": {"Mode": {"Replicated": {"Replicas": 1}}}}));
         let mut old = task(1, "a", "running", "running");
-        old["GantrySpecVersion"] = json!(1);
+        old.spec_version = 1;
         assert!(!progress(&service, &[old.clone()], &[]).converged());
-        old["GantrySpecVersion"] = json!(2);
+        old.spec_version = 2;
         assert!(progress(&service, &[old], &[]).converged());
     }
 
     #[test]
     fn a_global_service_counts_the_nodes_that_are_up() {
-        let service = json!({"Spec": {"Mode": {"Global": {}}}});
+        let service = parse(json!({"Spec": {"Mode": {"Global": {}}}}));
         let tasks = [task(0, "a", "running", "running")];
         assert!(progress(&service, &tasks, &["n".to_owned()]).converged());
         assert!(!progress(&service, &[], &["n".to_owned()]).converged());
@@ -426,9 +442,9 @@ mod tests {
 
     #[test]
     fn why_the_last_try_failed_is_shown_until_one_runs() {
-        let service = json!({"Spec": {"Mode": {"Replicated": {"Replicas": 1}}}});
+        let service = parse(json!({"Spec": {"Mode": {"Replicated": {"Replicas": 1}}}}));
         let mut failed = task(1, "a", "shutdown", "failed");
-        failed["Status"]["Err"] = json!("no such file");
+        failed.status.err = "no such file".into();
         let shown = |state: &str| {
             let all = [failed.clone(), task(1, "b", "running", state)];
             progress(&service, &all, &[]).slots.into_values().next().unwrap()
@@ -439,8 +455,10 @@ mod tests {
 
     #[test]
     fn a_paused_update_is_a_failure() {
-        let service = json!({"UpdateStatus": {"State": "paused", "Message": "task x failed"}});
+        let service = parse(json!({"UpdateStatus": {"State": "paused", "Message": "task x failed"}}));
         assert_eq!(Update::from_service(&service).failure().unwrap(), "service update paused: task x failed");
-        assert!(Update::from_service(&json!({"UpdateStatus": {"State": "rollback_started"}})).running());
+        assert!(
+            Update::from_service(&parse(json!({"UpdateStatus": {"State": "rollback_started"}}))).running()
+        );
     }
 }

@@ -1,18 +1,16 @@
 //! `gantry service create`
 
-use crate::client::Call;
 use crate::command::service::{converge, files, resolve, settings::Settings};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::syntax::{self, device, environment, mount, network, port};
 use crate::table;
 use clap::Args;
+use gantry_endpoints::docker::CreateService;
 use gantry_model::service::{
     ContainerSpec, DnsConfig, EndpointMode, EndpointSpec, GenericResource, NetworkAttachmentConfig,
     PlacementPreference, ServiceMode, ServiceSpec, SpreadOver,
 };
-use serde_json::Value;
 use std::path::PathBuf;
 
 /// Arguments of `gantry service create`.
@@ -111,12 +109,9 @@ pub async fn create(mut spec: ServiceSpec, arguments: &Arguments, context: &Cont
     let image = arguments.image_and_command.first().map(String::as_str).unwrap_or_default();
     let auth =
         if arguments.settings.with_registry_auth { context.config()?.header_for(image)? } else { None };
-    let call = Call::post("/services/create").json(&spec).header_option("X-Registry-Auth", auth);
-    let answer: Value = context.client.json(call).await?;
-    for warning in answer.list("Warnings").iter().filter_map(|w| w.as_str()) {
-        eprintln!("{warning}");
-    }
-    let id = answer.text("ID");
+    let created = context.client.call_with_auth(CreateService { body: spec }, auth).await?;
+    created.warnings.iter().for_each(|warning| eprintln!("{warning}"));
+    let id = &created.id;
     table::line(id);
     if arguments.settings.detach {
         return Ok(());

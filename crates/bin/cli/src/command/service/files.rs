@@ -1,13 +1,11 @@
 //! Parses a service's `--secret` and `--config` flags, resolving names to the IDs that the API requires.
 
-use crate::client::{Call, Query};
+use crate::command::cluster_data::Data;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::syntax::fields;
 use gantry_model::id::{ConfigId, SecretId};
 use gantry_model::service::{ConfigReference, FileTarget, SecretReference};
-use serde_json::Value;
 
 /// Parses `name` or `source=name,target=file,uid=1,gid=1,mode=0400`. A secret's target is relative to
 /// `/run/secrets`.
@@ -46,16 +44,13 @@ fn parse(text: &str, config: bool) -> Result<(String, FileTarget)> {
     Ok((source, target))
 }
 
-async fn id_of(path: &str, kind: &str, name: &str, context: &Context) -> Result<(String, String)> {
-    let query = Query::new().filters(&[format!("name={name}")])?;
-    let by_name: Value = context.client.json(Call::get(path).query(query)).await?;
-    if let Some(found) = by_name.list("").iter().find(|item| item.text("Spec.Name") == name) {
-        return Ok((found.text("ID").to_owned(), name.to_owned()));
-    }
-    let all: Value = context.client.get(path).await?;
-    let found = all.list("").iter().find(|item| item.text("ID") == name);
-    let found = found.ok_or_else(|| Error::invalid(format!("{kind} not found: {name}")))?;
-    Ok((found.text("ID").to_owned(), found.text("Spec.Name").to_owned()))
+async fn id_of(data: Data, kind: &str, name: &str, context: &Context) -> Result<(String, String)> {
+    let by_name = data.list(&[format!("name={name}")], context).await?;
+    let found = match by_name.into_iter().find(|it| it.spec.name == name) {
+        None => data.list(&[], context).await?.into_iter().find(|it| it.id == name),
+        found => found,
+    };
+    found.map(|it| (it.id, it.spec.name)).ok_or_else(|| Error::invalid(format!("{kind} not found: {name}")))
 }
 
 /// Resolves `--secret` values to secret references.
@@ -63,7 +58,7 @@ pub async fn secrets(texts: &[String], context: &Context) -> Result<Vec<SecretRe
     let mut out = Vec::new();
     for text in texts {
         let (name, file) = parse(text, false)?;
-        let (id, secret_name) = id_of("/secrets", "secret", &name, context).await?;
+        let (id, secret_name) = id_of(Data::Secret, "secret", &name, context).await?;
         let secret_id = SecretId::parse(&id).map_err(|e| Error::invalid(e.to_string()))?;
         out.push(SecretReference { file: Some(file), secret_id, secret_name });
     }
@@ -75,7 +70,7 @@ pub async fn configs(texts: &[String], context: &Context) -> Result<Vec<ConfigRe
     let mut out = Vec::new();
     for text in texts {
         let (name, file) = parse(text, true)?;
-        let (id, config_name) = id_of("/configs", "config", &name, context).await?;
+        let (id, config_name) = id_of(Data::Config, "config", &name, context).await?;
         let config_id = ConfigId::parse(&id).map_err(|e| Error::invalid(e.to_string()))?;
         out.push(ConfigReference { file: Some(file), runtime: None, config_id, config_name });
     }

@@ -4,10 +4,10 @@ use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::service::list;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table;
 use crate::units;
-use serde_json::Value;
+use gantry_endpoints::docker::{InspectNetwork, InspectService};
+use gantry_model::service::{ContainerSpec, Placement, ResourceRequirements, Service, ServiceMode};
 use std::time::Duration;
 
 /// Prints services as JSON, or in human-readable form with `--pretty`.
@@ -16,7 +16,7 @@ pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
         return inspect::typed(arguments, Kind::Service, context).await;
     }
     for name in &arguments.names {
-        let service = inspect::object(Kind::Service, name, false, context).await?;
+        let service = context.client.call(InspectService { id: name.clone() }).await?;
         let networks = network_names(&service, context).await;
         table::out(&pretty(&service, &networks));
     }
@@ -24,12 +24,11 @@ pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
 }
 
 /// Returns the names of the service's networks, falling back to the ID if a network no longer exists.
-async fn network_names(service: &Value, context: &Context) -> Vec<String> {
+async fn network_names(service: &Service, context: &Context) -> Vec<String> {
     let mut names = Vec::new();
-    for network in service.list("Spec.TaskTemplate.Networks") {
-        let id = network.text("Target");
-        let found = inspect::object(Kind::Network, id, false, context).await;
-        names.push(found.map_or_else(|_| units::short_id(id), |network| network.text("Name").to_owned()));
+    for network in &service.spec.task_template.networks {
+        let found = context.client.call(InspectNetwork { id: network.target.clone(), verbose: false }).await;
+        names.push(found.map_or_else(|_| units::short_id(&network.target), |it| it.name));
     }
     names
 }
@@ -55,109 +54,91 @@ impl Lines {
             self.add(label, gantry_model::duration::format(Duration::from_nanos(nanos.unsigned_abs())));
         }
     }
-
-    fn count(&mut self, label: &str, value: &Value) {
-        if !value.is_null() {
-            self.add(label, value.to_string());
-        }
-    }
 }
 
-fn pretty(service: &Value, networks: &[String]) -> String {
-    let mut lines = Lines::default();
-    let task = service.at("Spec.TaskTemplate");
-    lines.add("ID", service.text("ID"));
-    lines.add("Name", service.text("Spec.Name"));
-    lines.add("Labels", service.labels("Spec.Labels"));
+fn pretty(service: &Service, networks: &[String]) -> String {
+    let (mut lines, spec, task) = (Lines::default(), &service.spec, &service.spec.task_template);
+    lines.add("ID", service.id.as_str());
+    lines.add("Name", &spec.name);
+    lines.add("Labels", table::labels(&spec.labels));
     lines.add("Service Mode", list::mode(service));
-    lines.count(" Replicas", service.at("Spec.Mode.Replicated.Replicas"));
-    if !service.at("UpdateStatus.State").is_null() {
+    if let ServiceMode::Replicated { replicas } = spec.mode {
+        lines.add(" Replicas", replicas.to_string());
+    }
+    if let Some(update) = &service.update_status {
         lines.head("UpdateStatus");
-        lines.add(" State", service.text("UpdateStatus.State"));
-        lines.add(" Started", units::precise_stamp(service.text("UpdateStatus.StartedAt")));
-        lines.add(" Completed", units::precise_stamp(service.text("UpdateStatus.CompletedAt")));
-        lines.add(" Message", service.text("UpdateStatus.Message"));
+        lines.add(" State", update.state.as_str());
+        lines.add(" Started", units::precise_time(update.started_at));
+        lines.add(" Completed", units::precise_time(update.completed_at));
+        lines.add(" Message", &update.message);
     }
-    placement(&mut lines, task.at("Placement"));
-    for (label, path) in [("UpdateConfig", "Spec.UpdateConfig"), ("RollbackConfig", "Spec.RollbackConfig")] {
-        update_config(&mut lines, label, service.at(path));
+    placement(&mut lines, &task.placement);
+    for (label, config) in [("UpdateConfig", &spec.update_config), ("RollbackConfig", &spec.rollback_config)]
+    {
+        let Some(config) = config else { continue };
+        lines.head(label);
+        lines.add(" Parallelism", config.parallelism.to_string());
+        lines.duration(" Delay", config.delay);
+        lines.add(" On failure", config.failure_action.map_or("", |it| it.as_str()));
+        lines.duration(" Monitoring period", config.monitor);
+        lines.add(" Max failure ratio", config.max_failure_ratio.to_string());
+        lines.add(" Order", config.order.map_or("", |it| it.as_str()));
     }
-    restart(&mut lines, task.at("RestartPolicy"));
-    container(&mut lines, task.at("ContainerSpec"));
-    resources(&mut lines, task.at("Resources"));
+    if let Some(policy) = &task.restart_policy {
+        lines.head("RestartPolicy");
+        lines.add(" Condition", policy.condition.map_or("", |it| it.as_str()));
+        lines.duration(" Delay", policy.delay.unwrap_or(0));
+        lines.add(
+            " Max attempts",
+            policy.max_attempts.filter(|it| *it > 0).map(|it| it.to_string()).unwrap_or_default(),
+        );
+        lines.duration(" Window", policy.window.unwrap_or(0));
+    }
+    task.container_spec.iter().for_each(|it| container(&mut lines, it));
+    resources(&mut lines, &task.resources);
     lines.add("Networks", networks.join(", "));
-    lines.add("Endpoint Mode", service.text("Endpoint.Spec.Mode"));
-    lines.add("Ports", list::ports(service.list("Endpoint.Ports")));
-    for vip in service.list("Endpoint.VirtualIPs") {
-        let network = units::short_id(vip.text("NetworkID"));
-        lines.add("Virtual IP", format!("{} on network {network}", vip.text("Addr")));
+    lines.add("Endpoint Mode", service.endpoint.spec.mode.map_or("", |it| it.as_str()));
+    lines.add("Ports", list::ports(&service.endpoint.ports));
+    for vip in &service.endpoint.virtual_ips {
+        lines.add("Virtual IP", format!("{} on network {}", vip.addr, vip.network_id.short()));
     }
     lines.0
 }
 
-fn words(value: &Value, path: &str) -> String {
-    value.list(path).iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
-}
-
-pub(crate) fn placement(lines: &mut Lines, placement: &Value) {
-    lines.add("Constraints", words(placement, "Constraints"));
-    let preferences = placement.list("Preferences").iter();
-    let spread: Vec<&str> = preferences.map(|p| p.text("Spread.SpreadDescriptor")).collect();
-    lines.add("Spread over", spread.join(" "));
-    if placement.int("MaxReplicas") > 0 {
-        lines.add("Max per node", placement.int("MaxReplicas").to_string());
+pub(crate) fn placement(lines: &mut Lines, placement: &Placement) {
+    lines.add("Constraints", Vec::from_iter(placement.effective_constraints()).join(" "));
+    let spread =
+        placement.preferences.iter().flat_map(|it| &it.spread).map(|it| it.spread_descriptor.as_str());
+    lines.add("Spread over", Vec::from_iter(spread).join(" "));
+    if placement.max_replicas > 0 {
+        lines.add("Max per node", placement.max_replicas.to_string());
     }
 }
 
-fn update_config(lines: &mut Lines, label: &str, config: &Value) {
-    if config.is_null() {
-        return;
-    }
-    lines.head(label);
-    lines.add(" Parallelism", config.int("Parallelism").to_string());
-    lines.duration(" Delay", config.int("Delay"));
-    lines.add(" On failure", config.text("FailureAction"));
-    lines.duration(" Monitoring period", config.int("Monitor"));
-    lines.count(" Max failure ratio", config.at("MaxFailureRatio"));
-    lines.add(" Order", config.text("Order"));
-}
-
-fn restart(lines: &mut Lines, policy: &Value) {
-    if policy.is_null() {
-        return;
-    }
-    lines.head("RestartPolicy");
-    lines.add(" Condition", policy.text("Condition"));
-    lines.duration(" Delay", policy.int("Delay"));
-    if policy.int("MaxAttempts") > 0 {
-        lines.add(" Max attempts", policy.int("MaxAttempts").to_string());
-    }
-    lines.duration(" Window", policy.int("Window"));
-}
-
-pub(crate) fn container(lines: &mut Lines, container: &Value) {
+pub(crate) fn container(lines: &mut Lines, container: &ContainerSpec) {
     lines.head("ContainerSpec");
-    lines.add(" Image", container.text("Image"));
-    lines.add(" Command", words(container, "Command"));
-    lines.add(" Args", words(container, "Args"));
-    lines.add(" Env", words(container, "Env"));
-    lines.add(" User", container.text("User"));
-    lines.add(" Dir", container.text("Dir"));
-    for mount in container.list("Mounts") {
-        let kind = if mount.text("Type").is_empty() { "bind" } else { mount.text("Type") };
-        let access = if mount.flag("ReadOnly") { ", read-only" } else { "" };
-        lines.add(" Mount", format!("{kind} {} on {}{access}", mount.text("Source"), mount.text("Target")));
+    lines.add(" Image", &container.image);
+    lines.add(" Command", container.command.join(" "));
+    lines.add(" Args", container.args.join(" "));
+    lines.add(" Env", container.env.join(" "));
+    lines.add(" User", &container.user);
+    lines.add(" Dir", &container.dir);
+    for mount in &container.mounts {
+        let kind = if mount.r#type.is_empty() { "bind" } else { &mount.r#type };
+        let access = if mount.read_only { ", read-only" } else { "" };
+        lines.add(" Mount", format!("{kind} {} on {}{access}", mount.source, mount.target));
     }
-    for (label, list, name) in [(" Secret", "Secrets", "SecretName"), (" Config", "Configs", "ConfigName")] {
-        for reference in container.list(list) {
-            lines.add(label, format!("{} as {}", reference.text(name), reference.text("File.Name")));
-        }
+    let secrets = container.secrets.iter().map(|it| (" Secret", &it.secret_name, &it.file));
+    for (label, name, file) in
+        secrets.chain(container.configs.iter().map(|it| (" Config", &it.config_name, &it.file)))
+    {
+        lines.add(label, format!("{name} as {}", file.as_ref().map_or("", |it| &it.name)));
     }
 }
 
-pub(crate) fn resources(lines: &mut Lines, resources: &Value) {
-    for (label, path) in [("Reservations", "Reservations"), ("Limits", "Limits")] {
-        let (cpus, memory) = (resources.at(path).int("NanoCPUs"), resources.at(path).int("MemoryBytes"));
+pub(crate) fn resources(lines: &mut Lines, resources: &ResourceRequirements) {
+    for (label, amounts) in [("Reservations", &resources.reservations), ("Limits", &resources.limits)] {
+        let (cpus, memory) = amounts.as_ref().map_or((0, 0), |it| (it.nano_cpus, it.memory_bytes));
         if cpus > 0 || memory > 0 {
             lines.head(label);
         }

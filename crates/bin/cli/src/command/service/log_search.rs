@@ -1,11 +1,10 @@
 //! The flags and the output that `service logs` and `compose logs` share.
 
-use crate::client::frames::Documents;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::units;
 use clap::Args;
-use gantry_endpoints::logs::{LogBatch, LogLine, LogSource, SearchLogs};
+use gantry_endpoints::logs::{LogLine, LogSource, SearchLogs};
 use regex::{Regex, RegexBuilder};
 use std::io::{self, BufWriter, Write};
 
@@ -112,8 +111,7 @@ pub async fn print(
     (timestamps, time_first): (bool, bool),
     context: &Context,
 ) -> Result<()> {
-    let mut batches =
-        Documents::<LogBatch>::from_body(context.client.send(request.into()).await?.into_body());
+    let mut batches = context.client.stream(request).await?;
     let mut printer = Printer { prefixes: Vec::new(), timestamps, time_first };
     while let Some(batch) = batches.next().await? {
         if !batch.sources.is_empty() {

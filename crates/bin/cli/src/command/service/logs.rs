@@ -1,19 +1,18 @@
 //! `gantry service logs`: the logs of all tasks, with each line prefixed by its task and node.
 
 use super::log_search::{self, Selection};
-use crate::client::{Call, Query, frames, segment};
-use crate::command::inspect::{Kind, object};
+use crate::client::{Call, frames};
 use crate::command::tasks::Names;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::units;
 use clap::Args;
+use gantry_endpoints::docker::{InspectService, InspectTask, ListTasks, ServiceLogs, TaskLogs};
 use gantry_endpoints::logs::{LogSource, SearchLogs};
-use gantry_model::service::ServiceSpec;
+use gantry_model::service::Service;
+use gantry_model::task::Task;
 use parking_lot::Mutex;
 use regex::Regex;
-use serde_json::Value;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
@@ -50,12 +49,11 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (name, selection) = (&arguments.name, &arguments.selection);
     let can_search = !selection.follow && !arguments.details;
-    let service = match object(Kind::Service, name, false, context).await {
+    let service = match context.client.call(InspectService { id: name.clone() }).await {
         Ok(service) => service,
         Err(error) if error.is_not_found() => {
-            if let Ok(task) = object(Kind::Task, name, false, context).await {
-                let path = format!("/tasks/{}/logs", segment(task.text("ID")));
-                return stream(path, task.at("Spec"), &arguments, context).await;
+            if let Ok(task) = context.client.call(InspectTask { id: name.clone() }).await {
+                return stream(Source::Task(&task), &arguments, context).await;
             } else if can_search {
                 return search(name, true, &arguments, context).await;
             }
@@ -67,13 +65,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         }
         Err(error) => return Err(error),
     };
-    let spec = serde_json::from_value::<ServiceSpec>(service.at("Spec").clone());
-    if !can_search || spec.is_ok_and(|spec| gantry_model::job::is_job(&spec)) {
-        let path = format!("/services/{}/logs", segment(service.text("ID")));
-        return stream(path, service.at("Spec.TaskTemplate"), &arguments, context).await;
+    if !can_search || gantry_model::job::is_job(&service.spec) {
+        return stream(Source::Service(&service), &arguments, context).await;
     }
     // A script that waits for a line must not find it in the log of an earlier service of this name.
-    let reference = service.text(if selection.is_all() { "Spec.Name" } else { "ID" });
+    let reference = if selection.is_all() { &service.spec.name } else { service.id.as_str() };
     // The ends of a month's containers are not what `--tail` asks for.
     let is_all = selection.is_all() || selection.tail.parse::<usize>().is_err();
     search(reference, is_all, &arguments, context).await
@@ -98,20 +94,35 @@ async fn search(service: &str, all: bool, arguments: &Arguments, context: &Conte
     log_search::print(request, prefixes, (arguments.selection.timestamps, true), context).await
 }
 
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Service(&'a Service),
+    Task(&'a Task),
+}
+
 /// Prints a stream of Docker's API. `spec` is that of its tasks.
-async fn stream(path: String, spec: &Value, arguments: &Arguments, context: &Context) -> Result<()> {
-    let (selection, tty) = (&arguments.selection, spec.flag("ContainerSpec.TTY"));
+async fn stream(source: Source<'_>, arguments: &Arguments, context: &Context) -> Result<()> {
+    let (id, spec) = match source {
+        Source::Service(it) => (it.id.to_string(), &it.spec.task_template),
+        Source::Task(it) => (it.id.to_string(), &*it.spec),
+    };
+    let (selection, tty) = (&arguments.selection, spec.container_spec.as_ref().is_some_and(|it| it.tty));
     let (raw, pattern) = (arguments.raw || tty, selection.pattern()?);
-    let query = Query::new()
-        .set("stdout", 1)
-        .set("stderr", 1)
-        .option("since", log_search::time(selection.since.as_deref())?)
-        .option("until", log_search::time(selection.until.as_deref())?)
-        .flag("timestamps", selection.timestamps)
-        .flag("follow", selection.follow)
-        .set("tail", &selection.tail)
-        .flag("details", arguments.details || !raw);
-    let reader = frames::reader(context.client.send(Call::get(path).query(query)).await?);
+    let (since, until) =
+        (log_search::time(selection.since.as_deref())?, log_search::time(selection.until.as_deref())?);
+    let (tail, details, timestamps, follow) =
+        (Some(selection.tail.clone()), arguments.details || !raw, selection.timestamps, selection.follow);
+    let call: Call = match source {
+        Source::Service(_) => {
+            ServiceLogs { id, stdout: true, stderr: true, since, until, timestamps, follow, tail, details }
+                .into()
+        }
+        Source::Task(_) => {
+            TaskLogs { id, stdout: true, stderr: true, since, until, timestamps, follow, tail, details }
+                .into()
+        }
+    };
+    let reader = frames::reader(context.client.send(call).await?);
     let labels = if raw { None } else { Some(Arc::new(Labels::read(arguments, context).await?)) };
     let words = usize::from(selection.timestamps) + usize::from(arguments.details || !raw);
     let lines = |to: Box<dyn io::Write + Send>| {
@@ -135,7 +146,7 @@ async fn stream(path: String, spec: &Value, arguments: &Arguments, context: &Con
 struct Labels {
     by_task: Mutex<HashMap<String, String>>,
     names: Names,
-    tasks: HashMap<String, Value>,
+    tasks: HashMap<String, Task>,
     timestamps: bool,
     details: bool,
     no_task_ids: bool,
@@ -145,8 +156,13 @@ struct Labels {
 impl Labels {
     async fn read(arguments: &Arguments, context: &Context) -> Result<Labels> {
         let names = if arguments.no_resolve { Names::default() } else { Names::read(context).await? };
-        let tasks: Value = context.client.get("/tasks").await?;
-        let tasks = tasks.list("").iter().map(|task| (task.text("ID").to_owned(), task.clone())).collect();
+        let tasks = context
+            .client
+            .call(ListTasks::default())
+            .await?
+            .into_iter()
+            .map(|task| (task.id.to_string(), task))
+            .collect();
         Ok(Labels {
             by_task: Mutex::default(),
             names,
@@ -253,7 +269,7 @@ mod tests {
         let labels = Labels {
             by_task: Mutex::default(),
             names: Names::default(),
-            tasks: [("task1".to_owned(), task)].into(),
+            tasks: [("task1".to_owned(), serde_json::from_value(task).unwrap())].into(),
             timestamps: true,
             details: false,
             no_task_ids: false,

@@ -1,12 +1,11 @@
 //! `gantry service ps`
 
-use crate::command::inspect::{Kind, object};
 use crate::command::tasks;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use clap::Args;
-use serde_json::Value;
+use gantry_endpoints::docker::InspectService;
+use gantry_model::service::Service;
 
 /// Arguments of `gantry service ps`.
 #[derive(Debug, Args)]
@@ -19,11 +18,11 @@ pub struct Arguments {
 }
 
 /// Returns the autoscaler's reason for a service's current replica count, if any.
-fn why_scaled(service: &Value) -> Option<String> {
-    let scale = service.get("GantryScale")?;
-    let name = service["Spec"].text("Name");
-    let replicas = scale["Replicas"].as_u64()?;
-    Some(format!("{name} is scaled to {replicas}: {}", scale.text("Reason")))
+fn why_scaled(service: &Service) -> Option<String> {
+    service
+        .scale
+        .as_ref()
+        .map(|it| format!("{} is scaled to {}: {}", service.spec.name, it.replicas, it.reason))
 }
 
 /// Lists the tasks of services.
@@ -31,10 +30,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let mut filters = Vec::new();
     let (mut missing, mut scaled) = (Vec::new(), Vec::new());
     for name in &arguments.services {
-        match object(Kind::Service, name, false, context).await {
+        match context.client.call(InspectService { id: name.clone() }).await {
             Ok(service) => {
                 scaled.extend(why_scaled(&service));
-                filters.push(format!("service={}", service.text("ID")));
+                filters.push(format!("service={}", service.id));
             }
             Err(error) if error.is_not_found() => missing.push(format!("no such service: {name}")),
             Err(error) => return Err(error),

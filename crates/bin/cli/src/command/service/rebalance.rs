@@ -1,11 +1,11 @@
 //! `gantry service rebalance`
 
-use crate::client::segment;
 use crate::command::{cluster, operation, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
+use gantry_endpoints::docker::{InspectService, ListServices};
 use gantry_model::duration;
 use gantry_model::operation_status::{OperationState, OperationType};
 use gantry_model::service::Service;
@@ -36,10 +36,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let mut services: Vec<Service> = Vec::new();
     for name in &arguments.services {
-        services.push(context.client.get(format!("/services/{}", segment(name))).await?);
+        services.push(context.client.call(InspectService { id: name.clone() }).await?);
     }
     if services.is_empty() {
-        services = context.client.get("/services").await?;
+        services = context.client.call(ListServices::default()).await?;
         services.retain(|service| service.replicas().is_some());
         services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     }

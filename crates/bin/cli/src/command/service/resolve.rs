@@ -1,16 +1,14 @@
 //! Pins a service's image to its current registry digest so that every node runs the same image.
 
-use crate::client::{Call, image_path};
-use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
+use gantry_api::image::DistributionInspect;
+use gantry_endpoints::docker::{InspectDistribution, InspectImage};
 use gantry_model::digest::Digest;
 use gantry_model::job::is_job;
 use gantry_model::node::NodePlatform;
 use gantry_model::reference::Reference;
 use gantry_model::service::ServiceSpec;
-use serde_json::Value;
 
 /// Pins the service's image by recording its registry digest and platforms in the task template. The daemon
 /// performs the registry lookup.
@@ -24,16 +22,19 @@ pub async fn pin(spec: &mut ServiceSpec, context: &Context) -> Result<()> {
     let (is_job, template) = (is_job(spec), &mut spec.task_template);
     let Some(container) = template.container_spec.as_mut() else { return Ok(()) };
     let Ok(reference) = Reference::parse(&container.image) else { return Ok(()) };
-    let path = format!("/distribution/{}/json", image_path(&container.image));
+    let request = InspectDistribution { name: container.image.clone() };
     let auth = context.config()?.header_for(&container.image)?;
-    let Ok(answer) = context.client.json(Call::get(path).header_option("X-Registry-Auth", auth)).await else {
+    let Ok(answer) = context.client.call_with_auth(request, auth).await else {
         if reference.digest().is_some() {
             return Ok(());
         }
-        if is_job && let Ok(image) = object(Kind::Image, &container.image, false, context).await {
-            container.image_id = image.text("Id").to_owned();
-            let (architecture, os) = (image.text("Architecture").to_owned(), image.text("Os").to_owned());
-            template.placement.platforms = vec![NodePlatform { architecture, os }];
+        if is_job
+            && let Ok(image) =
+                context.client.call(InspectImage { name: container.image.clone(), indexes: false }).await
+        {
+            container.image_id = image.id;
+            template.placement.platforms =
+                vec![NodePlatform { architecture: image.architecture, os: image.os }];
             return Ok(());
         }
         eprintln!(
@@ -51,17 +52,14 @@ pub async fn pin(spec: &mut ServiceSpec, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn pinned(reference: &Reference, answer: &Value) -> Option<String> {
-    let digest = Digest::parse(answer["Descriptor"].text("digest")).ok()?;
+fn pinned(reference: &Reference, answer: &DistributionInspect) -> Option<String> {
+    let digest = Digest::parse(&answer.descriptor.digest).ok()?;
     Some(format!("{}@{digest}", reference.clone().with_default_tag().familiar()))
 }
 
-fn platforms(answer: &Value) -> Vec<NodePlatform> {
-    let of = |platform: &Value| NodePlatform {
-        architecture: platform.text("architecture").to_owned(),
-        os: platform.text("os").to_owned(),
-    };
-    answer.list("Platforms").iter().map(of).filter(|platform| !platform.os.is_empty()).collect()
+fn platforms(answer: &DistributionInspect) -> Vec<NodePlatform> {
+    let known = answer.platforms.iter().filter(|it| !it.os.is_empty());
+    known.map(|it| NodePlatform { architecture: it.architecture.clone(), os: it.os.clone() }).collect()
 }
 
 #[cfg(test)]
@@ -73,9 +71,11 @@ mod tests {
     fn the_digest_of_the_registry_is_added_to_the_tag() {
         let digest = format!("sha256:{}", "a".repeat(64));
         let answer = json!({"Descriptor": {"digest": digest}, "Platforms": [{"architecture": "amd64", "os": "linux"}]});
+        let parse = |json| serde_json::from_value(json).unwrap();
+        let answer = parse(answer);
         let reference = Reference::parse("10.0.0.1:5000/sample:1").unwrap();
         assert_eq!(pinned(&reference, &answer), Some(format!("10.0.0.1:5000/sample:1@{digest}")));
         assert_eq!(platforms(&answer)[0].architecture, "amd64");
-        assert_eq!(pinned(&reference, &json!({"Descriptor": {"digest": "sha256:short"}})), None);
+        assert_eq!(pinned(&reference, &parse(json!({"Descriptor": {"digest": "sha256:short"}}))), None);
     }
 }

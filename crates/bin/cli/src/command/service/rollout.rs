@@ -1,15 +1,13 @@
 //! `gantry service promote`, `gantry service abort` and `gantry service rollback`
 
-use crate::client::Query;
-use crate::command::inspect::{Kind, object};
 use crate::command::service::converge;
-use crate::command::service::update::{read_spec, send};
+use crate::command::service::update::{request, send};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use gantry_endpoints::applications::{AbortServiceUpdate, PromoteService};
+use gantry_endpoints::docker::{InspectService, UpdateService};
 
 /// Arguments of `gantry service promote`, `gantry service abort` and `gantry service rollback`.
 #[derive(Debug, Args)]
@@ -26,18 +24,15 @@ pub struct Arguments {
 
 /// Promotes a blue-green or canary update.
 pub async fn promote(Arguments { detach, quiet, service }: Arguments, context: &Context) -> Result<()> {
-    let id = object(Kind::Service, &service, false, context).await?.text("ID").to_owned();
+    let id = context.client.call(InspectService { id: service.clone() }).await?.id.to_string();
     context.client.call(PromoteService { id: id.clone() }).await?;
     table::line(&service);
     if detach {
         return Ok(());
     }
     converge::wait(&id, quiet, context).await?;
-    if object(Kind::Service, &service, false, context)
-        .await?
-        .text("UpdateStatus.State")
-        .starts_with("rollback")
-    {
+    let update = context.client.call(InspectService { id }).await?.update_status;
+    if update.is_some_and(|it| it.state.as_str().starts_with("rollback")) {
         return Err(Error::Stream(format!(
             "service {service} was rolled back after the promotion. See `gantry service ps {service}`"
         )));
@@ -47,7 +42,7 @@ pub async fn promote(Arguments { detach, quiet, service }: Arguments, context: &
 
 /// Aborts a blue-green or canary update.
 pub async fn abort(Arguments { detach, quiet, service }: Arguments, context: &Context) -> Result<()> {
-    let id = object(Kind::Service, &service, false, context).await?.text("ID").to_owned();
+    let id = context.client.call(InspectService { id: service.clone() }).await?.id.to_string();
     context.client.call(AbortServiceUpdate { id: id.clone() }).await?;
     table::line(&service);
     if detach { Ok(()) } else { converge::wait(&id, quiet, context).await }
@@ -55,12 +50,11 @@ pub async fn abort(Arguments { detach, quiet, service }: Arguments, context: &Co
 
 /// Rolls a service back to its previous spec.
 pub async fn rollback(arguments: Arguments, context: &Context) -> Result<()> {
-    let service = object(Kind::Service, &arguments.service, false, context).await?;
-    let query = Query::new().set("version", service.int("Version.Index")).set("rollback", "previous");
-    send(service.text("ID"), &read_spec(&service)?, query, None, context).await?;
+    let service = context.client.call(InspectService { id: arguments.service.clone() }).await?;
+    send(UpdateService { rollback: Some("previous".into()), ..request(&service) }, None, context).await?;
     table::line(&arguments.service);
     if arguments.detach {
         return Ok(());
     }
-    converge::wait(service.text("ID"), arguments.quiet, context).await
+    converge::wait(service.id.as_str(), arguments.quiet, context).await
 }

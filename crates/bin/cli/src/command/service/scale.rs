@@ -1,14 +1,12 @@
 //! `gantry service scale`
 
-use crate::client::Query;
-use crate::command::inspect::{Kind, object};
 use crate::command::service::converge;
-use crate::command::service::update::{read_spec, send};
+use crate::command::service::update::{request, send};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
+use gantry_endpoints::docker::InspectService;
 use gantry_model::service::ServiceMode;
 
 /// Arguments of `gantry service scale`.
@@ -55,18 +53,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 async fn scale(name: &str, count: u64, context: &Context) -> Result<String> {
-    let service = object(Kind::Service, name, false, context).await?;
-    let mut spec = read_spec(&service)?;
-    match &mut spec.mode {
+    let mut update = request(&context.client.call(InspectService { id: name.into() }).await?);
+    match &mut update.body.mode {
         ServiceMode::Replicated { replicas } => *replicas = count,
         ServiceMode::ReplicatedJob { total_completions, .. } => *total_completions = count,
         ServiceMode::Global | ServiceMode::GlobalJob => {
             return Err(Error::invalid("scale can only be used with replicated or replicated-job mode"));
         }
     }
-    let query = Query::new().set("version", service.int("Version.Index")).set("registryAuthFrom", "spec");
-    send(service.text("ID"), &spec, query, None, context).await?;
-    Ok(service.text("ID").to_owned())
+    let id = update.id.clone();
+    send(update, None, context).await.map(|()| id)
 }
 
 #[cfg(test)]

@@ -1,19 +1,14 @@
 //! `gantry service update`
 
-use crate::client::{Call, Query, segment};
-use crate::command::inspect::{Kind, object};
 use crate::command::service::create::{attachment, host_line, preference, reserve};
 use crate::command::service::{converge, files, resolve, settings::Settings};
-pub use gantry_deploy::project::read_spec;
-
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::syntax::{self, device, environment, mount, port};
 use crate::table;
 use clap::Args;
-use gantry_model::service::{ContainerSpec, NetworkAttachmentConfig, PortConfig, ServiceSpec};
-use serde_json::Value;
+use gantry_endpoints::docker::{InspectImage, InspectNetwork, InspectService, UpdateService};
+use gantry_model::service::{ContainerSpec, NetworkAttachmentConfig, PortConfig, Service, ServiceSpec};
 
 /// Arguments of `gantry service update`.
 #[derive(Debug, Args)]
@@ -161,18 +156,19 @@ pub async fn update(
     more: impl AsyncFnOnce(&mut ServiceSpec) -> Result<()>,
     context: &Context,
 ) -> Result<()> {
-    let current = object(Kind::Service, &arguments.service, false, context).await?;
-    let mut spec = read_spec(&current)?;
+    let current = context.client.call(InspectService { id: arguments.service.clone() }).await?;
+    let mut spec = current.spec.clone();
     apply(arguments, &mut spec)?;
     more(&mut spec).await?;
     if let Some(container) = &mut spec.task_template.container_spec {
-        if current.text("Spec.TaskTemplate.ContainerSpec.Image") != container.image {
+        if current.spec.task_template.image() != container.image {
             container.image_id.clear();
             spec.task_template.placement.platforms.clear();
         } else if arguments.image.is_some() && !container.image_id.is_empty() {
             // The tag may have moved since the service was pinned to a local image.
-            let image = object(Kind::Image, &container.image, false, context).await;
-            container.image_id = image.map(|image| image.text("Id").to_owned()).unwrap_or_default();
+            let image =
+                context.client.call(InspectImage { name: container.image.clone(), indexes: false }).await;
+            container.image_id = image.map(|image| image.id).unwrap_or_default();
         }
         container.secrets.retain(|s| !arguments.secret_rm.contains(&s.secret_name));
         for secret in files::secrets(&arguments.secret_add, context).await? {
@@ -192,31 +188,26 @@ pub async fn update(
     let image = spec.task_template.container_spec.as_ref().map(|c| c.image.clone()).unwrap_or_default();
     let auth =
         if arguments.settings.with_registry_auth { context.config()?.header_for(&image)? } else { None };
-    let query = Query::new()
-        .set("version", current.int("Version.Index"))
-        .option("registryAuthFrom", (!arguments.settings.with_registry_auth).then_some("spec"))
-        .option("rollback", arguments.rollback.then_some("previous"));
-    send(current.text("ID"), &spec, query, auth, context).await?;
+    let auth_from = (!arguments.settings.with_registry_auth).then(|| "spec".to_owned());
+    let rollback = arguments.rollback.then(|| "previous".to_owned());
+    send(UpdateService { auth_from, rollback, body: spec, ..request(&current) }, auth, context).await?;
     table::line(&arguments.service);
     if arguments.settings.detach {
         return Ok(());
     }
-    converge::wait(current.text("ID"), arguments.settings.quiet, context).await
+    converge::wait(current.id.as_str(), arguments.settings.quiet, context).await
 }
 
-/// Sends a service update and prints the daemon's warnings.
-pub async fn send(
-    id: &str,
-    spec: &ServiceSpec,
-    query: Query,
-    auth: Option<String>,
-    context: &Context,
-) -> Result<()> {
-    let call = Call::post(format!("/services/{}/update", segment(id))).query(query).json(spec);
-    let answer: Value = context.client.json(call.header_option("X-Registry-Auth", auth)).await?;
-    for warning in answer.list("Warnings").iter().filter_map(|w| w.as_str()) {
-        eprintln!("{warning}");
-    }
+/// Returns an update that changes nothing, unless the service has changed since it was read.
+pub fn request(service: &Service) -> UpdateService {
+    let (id, version) = (service.id.to_string(), Some(service.version.index));
+    UpdateService { id, version, body: service.spec.clone(), ..Default::default() }
+}
+
+/// Sends an update and prints its warnings.
+pub async fn send(request: UpdateService, auth: Option<String>, context: &Context) -> Result<()> {
+    let response = context.client.call_with_auth(request, auth).await?;
+    response.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     Ok(())
 }
 
@@ -331,16 +322,17 @@ async fn change_networks(
     context: &Context,
 ) -> Result<()> {
     for name in &arguments.network_rm {
-        let network = object(Kind::Network, name, false, context).await?;
-        networks.retain(|n| n.target != network.text("Id") && n.target != network.text("Name"));
+        let network = context.client.call(InspectNetwork { id: name.clone(), verbose: false }).await?;
+        networks.retain(|n| n.target != network.id && n.target != network.name);
     }
     for text in &arguments.network_add {
         let mut added = attachment(text)?;
-        let network = object(Kind::Network, &added.target, false, context).await?;
-        if networks.iter().any(|n| n.target == network.text("Id") || n.target == network.text("Name")) {
+        let network =
+            context.client.call(InspectNetwork { id: added.target.clone(), verbose: false }).await?;
+        if networks.iter().any(|n| n.target == network.id || n.target == network.name) {
             return Err(Error::invalid(format!("service is already attached to network {}", added.target)));
         }
-        added.target = network.text("Id").to_owned();
+        added.target = network.id;
         networks.push(added);
     }
     Ok(())

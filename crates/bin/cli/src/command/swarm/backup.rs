@@ -21,7 +21,7 @@ pub struct Arguments {
 /// Backs up the cluster state.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (place, client) = (BackupLocation::parse(&arguments.destination)?, &context.client);
-    place.write(frames::reader(client.send(BackUpStore {}.into()).await?)).await?;
+    place.write(frames::reader(client.send(BackUpStore {}).await?)).await?;
     let store = client.call(InspectStore {}).await?;
     if !store.managers.iter().any(|manager| manager.leader) {
         eprintln!("WARNING: this manager cannot reach a leader, so the backup may be out of date.");

@@ -1,16 +1,16 @@
 //! `gantry swarm init`
 
-use crate::client::Call;
 use crate::command::swarm::join_token;
 use crate::command::swarm::settings::Settings;
 use crate::command::swarm::store::{Access, STORE_KEY_HINT};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
+use gantry_api::swarm::InitBody;
+use gantry_endpoints::docker::{GetUnlockKey, InitSwarm};
+use gantry_model::node::NodeRole;
 use gantry_model::swarm::SwarmSpec;
-use serde_json::{Value, json};
 
 /// Arguments of `gantry swarm init`.
 #[derive(Debug, Args)]
@@ -55,30 +55,26 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let mut spec = SwarmSpec { name: "default".to_owned(), ..SwarmSpec::default() };
     arguments.settings.apply(&mut spec)?;
-    let mut body = json!({
-        "ListenAddr": arguments.listen_addr,
-        "AdvertiseAddr": arguments.advertise_addr,
-        "DataPathAddr": arguments.data_path_addr,
-        "DataPathPort": arguments.data_path_port,
-        "DefaultAddrPool": arguments.default_addr_pool,
-        "SubnetSize": arguments.default_addr_pool_mask_length,
-        "ForceNewCluster": arguments.force_new_cluster,
-        "Availability": arguments.availability,
-        "Spec": spec,
-    });
-    if arguments.encrypt {
-        body["GantryEncrypt"] = true.into();
-    }
-    let store = arguments.access.to_option(arguments.store.as_deref())?;
+    let is_locked = spec.encryption_config.auto_lock_managers;
+    let body = InitBody {
+        listen_addr: arguments.listen_addr,
+        advertise_addr: arguments.advertise_addr,
+        data_path_addr: arguments.data_path_addr,
+        data_path_port: arguments.data_path_port,
+        default_addr_pool: arguments.default_addr_pool,
+        subnet_size: arguments.default_addr_pool_mask_length,
+        force_new_cluster: arguments.force_new_cluster,
+        availability: arguments.availability,
+        encrypt: arguments.encrypt,
+        store: arguments.access.to_option(arguments.store.as_deref())?.unwrap_or_default(),
+        spec,
+        ..InitBody::default()
+    };
     let is_etcd = arguments.store.is_some_and(|url| url != "embedded");
-    if let Some(store) = store {
-        body["GantryStore"] = serde_json::json!(store);
-    }
-    let answer: Value = context.client.json(Call::post("/swarm/init").json(&body)).await?;
-    let node = answer.as_str().unwrap_or_default();
+    let node = context.client.call(InitSwarm { body }).await?;
     table::line(&format!("Swarm initialized: current node ({node}) is now a manager.\n"));
     table::line("To add a worker to this swarm, run the following command:\n");
-    table::line(&format!("    {}\n", join_token::command(context, "Worker").await?));
+    table::line(&format!("    {}\n", join_token::command(context, NodeRole::Worker).await?));
     table::line(
         "To add a manager to this swarm, run 'gantry swarm join-token manager' and follow the \
          instructions.\n",
@@ -86,9 +82,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if is_etcd {
         table::line(&format!("{STORE_KEY_HINT} the state in etcd.\n"));
     }
-    if spec.encryption_config.auto_lock_managers {
-        let key: Value = context.client.get("/swarm/unlockkey").await?;
-        crate::command::swarm::unlock_key::explain(key.text("UnlockKey"));
+    if is_locked {
+        super::unlock_key::explain(&context.client.call(GetUnlockKey {}).await?.unlock_key);
     }
     Ok(())
 }

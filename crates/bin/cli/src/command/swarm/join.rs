@@ -1,12 +1,11 @@
 //! `gantry swarm join`
 
-use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
-use serde_json::{Value, json};
+use gantry_api::swarm::JoinBody;
+use gantry_endpoints::docker::{GetInfo, JoinSwarm};
 
 /// Arguments of `gantry swarm join`.
 #[derive(Debug, Args)]
@@ -37,17 +36,17 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         "-" => std::io::read_to_string(std::io::stdin()).map_err(Error::io("read the join token"))?,
         _ => arguments.token,
     };
-    let body = json!({
-        "JoinToken": token,
-        "ListenAddr": arguments.listen_addr,
-        "AdvertiseAddr": arguments.advertise_addr,
-        "DataPathAddr": arguments.data_path_addr,
-        "RemoteAddrs": [arguments.remote],
-        "Availability": arguments.availability,
-    });
-    context.client.execute(Call::post("/swarm/join").json(&body)).await?;
-    let info: Value = context.client.get("/info").await?;
-    let role = if info.flag("Swarm.ControlAvailable") { "manager" } else { "worker" };
+    let body = JoinBody {
+        join_token: token,
+        listen_addr: arguments.listen_addr,
+        advertise_addr: arguments.advertise_addr,
+        data_path_addr: arguments.data_path_addr,
+        remote_addrs: vec![arguments.remote],
+        availability: arguments.availability,
+    };
+    context.client.call(JoinSwarm { body }).await?;
+    let info = context.client.call(GetInfo {}).await?;
+    let role = if info.swarm.control_available { "manager" } else { "worker" };
     table::line(&format!("This node joined a swarm as a {role}."));
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! `gantry swarm join-token`
 
-use crate::client::{Call, Query};
+use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
-use serde_json::Value;
+use gantry_endpoints::docker::{InspectSwarm, UpdateSwarm};
+use gantry_model::node::NodeRole;
 
 /// Arguments of `gantry swarm join-token`.
 #[derive(Debug, Args)]
@@ -24,40 +24,41 @@ pub struct Arguments {
 
 /// Prints a join token, optionally rotating it first.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let (role, field) = match arguments.role.as_str() {
-        "worker" => ("worker", "Worker"),
-        "manager" => ("manager", "Manager"),
-        other => return Err(Error::invalid(format!("unknown role {other:?}: expected worker or manager"))),
-    };
+    let unknown =
+        |_| Error::invalid(format!("unknown role {:?}: expected worker or manager", arguments.role));
+    let role: NodeRole = arguments.role.parse().map_err(unknown)?;
     if arguments.rotate {
-        let swarm: Value = context.client.get("/swarm").await?;
-        let flag = if role == "worker" { "rotateWorkerToken" } else { "rotateManagerToken" };
-        let query = Query::new().set("version", swarm.int("Version.Index")).set(flag, "true");
-        context.client.execute(Call::post("/swarm/update").query(query).json(swarm.at("Spec"))).await?;
+        let (rotate_worker_token, rotate_manager_token) =
+            (role == NodeRole::Worker, role == NodeRole::Manager);
+        context
+            .client
+            .call(UpdateSwarm {
+                rotate_worker_token,
+                rotate_manager_token,
+                ..super::read_update(context).await?
+            })
+            .await?;
         if !arguments.quiet {
             table::line(&format!("Successfully rotated {role} join token.\n"));
         }
     }
     if arguments.quiet {
-        let swarm: Value = context.client.get("/swarm").await?;
-        table::line(swarm.text(&format!("JoinTokens.{field}")));
+        table::line(&token(role, context).await?);
         return Ok(());
     }
-    let command = command(context, field).await?;
+    let command = command(context, role).await?;
     table::line(&format!("To add a {role} to this swarm, run the following command:\n\n    {command}\n"));
     Ok(())
 }
 
-/// Returns the `swarm join` command line for a role. `field` is `Worker` or `Manager`.
-pub async fn command(context: &Context, field: &str) -> Result<String> {
-    let swarm: Value = context.client.get("/swarm").await?;
-    let info: Value = context.client.get("/info").await?;
-    let node_id = info.text("Swarm.NodeID");
-    let node: Value = context.client.get(format!("/nodes/{}", crate::client::segment(node_id))).await?;
-    let address = node.text("ManagerStatus.Addr");
-    Ok(format!(
-        "{} swarm join --token {} {address}",
-        crate::name::get().word(),
-        swarm.text(&format!("JoinTokens.{field}"))
-    ))
+/// Returns the command with which a node joins in `role`.
+pub async fn command(context: &Context, role: NodeRole) -> Result<String> {
+    let (token, node) = (token(role, context).await?, inspect::node("self", context).await?);
+    let address = node.manager_status.map(|it| it.addr).unwrap_or_default();
+    Ok(format!("{} swarm join --token {token} {address}", crate::name::get().word()))
+}
+
+async fn token(role: NodeRole, context: &Context) -> Result<String> {
+    let tokens = context.client.call(InspectSwarm {}).await?.join_tokens;
+    Ok(if role == NodeRole::Manager { tokens.manager } else { tokens.worker })
 }

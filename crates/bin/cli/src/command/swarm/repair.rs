@@ -39,7 +39,7 @@ impl Confirmation {
     /// `call` builds the API requests. `call(true)` must return a dry-run request, which only produces the
     /// plan. `call(false)` must return the request that executes the plan.
     pub async fn carry_out(&self, context: &Context, done: &str, call: impl Fn(bool) -> Call) -> Result<()> {
-        let plan: Recovery = context.client.json(call(true)).await?;
+        let plan: Recovery = context.client.parse(call(true)).await?;
         plan.notes.iter().for_each(|note| table::line(note));
         table::line(&format!("The store will be {}.", plan.url));
         if self.dry_run {

@@ -114,7 +114,7 @@ impl Store {
             }
             Store::Key => {
                 let (mut answer, mut key) =
-                    (frames::reader(client.send(GetStoreKey {}.into()).await?), String::new());
+                    (frames::reader(client.send(GetStoreKey {}).await?), String::new());
                 answer.read_to_string(&mut key).await.map_err(Error::io("read the store key"))?;
                 table::line(&key);
             }

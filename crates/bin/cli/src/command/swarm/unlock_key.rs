@@ -1,12 +1,10 @@
 //! `gantry swarm unlock-key`
 
-use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
-use serde_json::Value;
+use gantry_endpoints::docker::{GetUnlockKey, UpdateSwarm};
 
 /// Arguments of `gantry swarm unlock-key`.
 #[derive(Debug, Args)]
@@ -22,19 +20,16 @@ pub struct Arguments {
 /// Prints the manager unlock key, optionally rotating it first.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.rotate {
-        let swarm: Value = context.client.get("/swarm").await?;
-        if !swarm.flag("Spec.EncryptionConfig.AutoLockManagers") {
+        let update = super::read_update(context).await?;
+        if !update.body.encryption_config.auto_lock_managers {
             return Err(Error::invalid("cannot rotate because autolock is not turned on"));
         }
-        let query =
-            Query::new().set("version", swarm.int("Version.Index")).set("rotateManagerUnlockKey", "true");
-        context.client.execute(Call::post("/swarm/update").query(query).json(swarm.at("Spec"))).await?;
+        context.client.call(UpdateSwarm { rotate_unlock_key: true, ..update }).await?;
         if !arguments.quiet {
             table::line("Successfully rotated manager unlock key.\n");
         }
     }
-    let answer: Value = context.client.get("/swarm/unlockkey").await?;
-    match answer.text("UnlockKey") {
+    match context.client.call(GetUnlockKey {}).await?.unlock_key.as_str() {
         "" => Err(Error::NoUnlockKey),
         key if arguments.quiet => {
             table::line(key);

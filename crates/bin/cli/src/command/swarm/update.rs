@@ -1,14 +1,11 @@
 //! `gantry swarm update`
 
-use crate::client::{Call, Query};
 use crate::command::swarm::settings::Settings;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
-use gantry_model::swarm::SwarmSpec;
-use serde_json::Value;
+use gantry_endpoints::docker::GetUnlockKey;
 
 /// Arguments of `gantry swarm update`.
 #[derive(Debug, Args)]
@@ -19,19 +16,16 @@ pub struct Arguments {
 
 /// Updates the cluster settings.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let swarm: Value = context.client.get("/swarm").await?;
-    let mut spec: SwarmSpec = serde_json::from_value(swarm.at("Spec").clone())
-        .map_err(|source| Error::Answer { operation: "read the swarm spec".into(), source })?;
-    let was_locked = spec.encryption_config.auto_lock_managers;
-    if !arguments.settings.apply(&mut spec)? {
+    let mut update = super::read_update(context).await?;
+    let was_locked = update.body.encryption_config.auto_lock_managers;
+    if !arguments.settings.apply(&mut update.body)? {
         return Err(Error::invalid("you must provide one or more flags when using this command"));
     }
-    let query = Query::new().set("version", swarm.int("Version.Index"));
-    context.client.execute(Call::post("/swarm/update").query(query).json(&spec)).await?;
+    let is_locked = update.body.encryption_config.auto_lock_managers;
+    context.client.call(update).await?;
     table::line("Swarm updated.");
-    if spec.encryption_config.auto_lock_managers && !was_locked {
-        let key: Value = context.client.get("/swarm/unlockkey").await?;
-        super::unlock_key::explain(key.text("UnlockKey"));
+    if is_locked && !was_locked {
+        super::unlock_key::explain(&context.client.call(GetUnlockKey {}).await?.unlock_key);
     }
     Ok(())
 }

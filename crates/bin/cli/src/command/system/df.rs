@@ -1,16 +1,15 @@
 //! `gantry system df`
 
 use super::gc;
-use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
+use gantry_api::system::DiskUsage;
+use gantry_endpoints::docker::GetDiskUsage;
 use gantry_endpoints::node::PreviewGc;
 use jiff::Timestamp;
-use serde_json::Value;
 
 /// Arguments of `gantry system df`.
 #[derive(Debug, Args)]
@@ -25,7 +24,7 @@ pub struct Arguments {
 
 /// Prints disk usage by object type.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let usage = context.client.json(Call::get("/system/df").query(Query::new())).await?;
+    let usage = context.client.call(GetDiskUsage::default()).await?;
     if !arguments.verbose || arguments.format.is_some() {
         summary(&usage).print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
     } else {
@@ -59,7 +58,7 @@ fn percent(part: i64, whole: i64) -> String {
     if whole > 0 { format!("{text} ({}%)", part.saturating_mul(100) / whole) } else { text }
 }
 
-fn summary(usage: &Value) -> List {
+fn summary(usage: &DiskUsage) -> List {
     let mut list = List::new(
         &[
             ("TYPE", "Type"),
@@ -79,50 +78,40 @@ fn summary(usage: &Value) -> List {
             ("Reclaimable", reclaimable),
         ]);
     };
-    let images = usage.list("Images");
-    let used: i64 = images
-        .iter()
-        .filter(|i| i.int("Containers") > 0)
-        .map(|i| (i.int("Size") - i.int("SharedSize").max(0)).max(0))
-        .sum();
-    let size = usage.int("LayersSize");
-    let active = images.iter().filter(|i| i.int("Containers") > 0).count();
-    push("Images", images.len(), active, size, percent((size - used).max(0), size));
-    let containers = usage.list("Containers");
-    let running = |c: &&Value| matches!(c.text("State"), "running" | "paused" | "restarting");
-    let size: i64 = containers.iter().map(|c| c.int("SizeRw")).sum();
-    let idle: i64 = containers.iter().filter(|c| !running(c)).map(|c| c.int("SizeRw")).sum();
+    let images = usage.images.as_deref().unwrap_or_default();
+    let active = || images.iter().filter(|it| it.containers > 0);
+    let used: i64 = active().map(|it| (it.size - it.shared_size.max(0)).max(0)).sum();
     push(
-        "Containers",
-        containers.len(),
-        containers.iter().filter(running).count(),
-        size,
-        percent(idle, size),
+        "Images",
+        images.len(),
+        active().count(),
+        usage.layers_size,
+        percent((usage.layers_size - used).max(0), usage.layers_size),
     );
-    let volumes = usage.list("Volumes");
-    let bytes = |v: &Value| v.int("UsageData.Size").max(0);
-    let size: i64 = volumes.iter().map(bytes).sum();
-    let in_use = |v: &&Value| v.int("UsageData.RefCount") > 0;
-    let idle: i64 = volumes.iter().filter(|v| !in_use(v)).map(bytes).sum();
-    push("Local Volumes", volumes.len(), volumes.iter().filter(in_use).count(), size, percent(idle, size));
-    let cache = usage.list("BuildCache");
-    let size: i64 = cache.iter().map(|c| c.int("Size")).sum();
-    push(
-        "Build Cache",
-        cache.len(),
-        cache.iter().filter(|c| c.flag("InUse")).count(),
-        size,
-        units::size(size),
-    );
+    let is_running = |state: &str| matches!(state, "running" | "paused" | "restarting");
+    let containers =
+        usage.containers.iter().flatten().map(|it| (is_running(&it.state), it.size_rw.unwrap_or(0)));
+    let volumes = usage.volumes.iter().flatten().map(|it| it.usage_data.clone().unwrap_or_default());
+    let volumes = volumes.map(|it| (it.ref_count > 0, it.size.max(0)));
+    for (kind, all) in
+        [("Containers", Vec::from_iter(containers)), ("Local Volumes", Vec::from_iter(volumes))]
+    {
+        let (size, idle) =
+            (all.iter().map(|it| it.1).sum(), || all.iter().filter(|(is_active, _)| !is_active));
+        push(kind, all.len(), all.len() - idle().count(), size, percent(idle().map(|it| it.1).sum(), size));
+    }
+    let cache = usage.build_cache.as_deref().unwrap_or_default();
+    let size: i64 = cache.iter().map(|it| it.size).sum();
+    push("Build Cache", cache.len(), cache.iter().filter(|it| it.in_use).count(), size, units::size(size));
     list
 }
 
 /// Formats the age of an image or container.
-fn created(object: &Value) -> String {
-    units::ago(Timestamp::now(), Timestamp::from_second(object.int("Created")).ok())
+fn created(second: i64) -> String {
+    units::ago(Timestamp::now(), Timestamp::from_second(second).ok())
 }
 
-fn images(usage: &Value) -> List {
+fn images(usage: &DiskUsage) -> List {
     let mut list = List::new(
         &[
             ("REPOSITORY", "Repository"),
@@ -136,25 +125,25 @@ fn images(usage: &Value) -> List {
         ],
         "ID",
     );
-    for image in usage.list("Images") {
-        let name = image.list("RepoTags").first().and_then(Value::as_str).unwrap_or("<none>:<none>");
+    for image in usage.images.iter().flatten() {
+        let name = image.repo_tags.first().map_or("<none>:<none>", String::as_str);
         let (repository, tag) = name.rsplit_once(':').unwrap_or((name, "<none>"));
-        let shared = image.int("SharedSize").max(0);
+        let shared = image.shared_size.max(0);
         list.push([
             ("Repository", repository.to_owned()),
             ("Tag", tag.to_owned()),
-            ("ID", units::short_id(image.text("Id"))),
-            ("Created", created(image)),
-            ("Size", units::size(image.int("Size"))),
+            ("ID", units::short_id(&image.id)),
+            ("Created", created(image.created)),
+            ("Size", units::size(image.size)),
             ("Shared", units::size(shared)),
-            ("Unique", units::size((image.int("Size") - shared).max(0))),
-            ("Containers", image.int("Containers").max(0).to_string()),
+            ("Unique", units::size((image.size - shared).max(0))),
+            ("Containers", image.containers.max(0).to_string()),
         ]);
     }
     list
 }
 
-fn containers(usage: &Value) -> List {
+fn containers(usage: &DiskUsage) -> List {
     let columns = [
         ("CONTAINER ID", "ID"),
         ("IMAGE", "Image"),
@@ -166,42 +155,38 @@ fn containers(usage: &Value) -> List {
         ("NAMES", "Names"),
     ];
     let mut list = List::new(&columns, "ID");
-    for container in usage.list("Containers") {
-        let names: Vec<&str> = container
-            .list("Names")
-            .iter()
-            .filter_map(Value::as_str)
-            .map(|n| n.trim_start_matches('/'))
-            .collect();
-        let volumes = container.list("Mounts").iter().filter(|m| m.text("Driver") == "local").count();
+    for container in usage.containers.iter().flatten() {
+        let names: Vec<&str> = container.names.iter().map(|n| n.trim_start_matches('/')).collect();
+        let volumes = container.mounts.iter().filter(|mount| mount.driver == "local").count();
         list.push([
-            ("ID", units::short_id(container.text("Id"))),
-            ("Image", container.text("Image").to_owned()),
+            ("ID", units::short_id(&container.id)),
+            ("Image", container.image.clone()),
             ("Volumes", volumes.to_string()),
-            ("Command", format!("\"{}\"", units::ellipsis(container.text("Command"), 20))),
-            ("Created", created(container)),
-            ("Size", units::size(container.int("SizeRw"))),
-            ("Status", container.text("Status").to_owned()),
+            ("Command", format!("\"{}\"", units::ellipsis(&container.command, 20))),
+            ("Created", created(container.created)),
+            ("Size", units::size(container.size_rw.unwrap_or(0))),
+            ("Status", container.status.clone()),
             ("Names", names.join(",")),
         ]);
     }
     list
 }
 
-fn volumes(usage: &Value) -> List {
+fn volumes(usage: &DiskUsage) -> List {
     let mut list = List::new(&[("VOLUME NAME", "Name"), ("LINKS", "Links"), ("SIZE", "Size")], "Name");
-    for volume in usage.list("Volumes") {
+    for volume in usage.volumes.iter().flatten() {
+        let used = volume.usage_data.clone().unwrap_or_default();
         list.push([
-            ("Name", volume.text("Name").to_owned()),
-            ("Links", volume.int("UsageData.RefCount").max(0).to_string()),
-            ("Size", units::size(volume.int("UsageData.Size").max(0))),
+            ("Name", volume.name.clone()),
+            ("Links", used.ref_count.max(0).to_string()),
+            ("Size", units::size(used.size.max(0))),
         ]);
     }
     list
 }
 
 /// Builds the table of build cache records.
-pub fn build_cache(usage: &Value) -> List {
+pub fn build_cache(usage: &DiskUsage) -> List {
     let columns = [
         ("CACHE ID", "ID"),
         ("CACHE TYPE", "CacheType"),
@@ -213,17 +198,17 @@ pub fn build_cache(usage: &Value) -> List {
         ("DESCRIPTION", "Description"),
     ];
     let mut list = List::new(&columns, "ID");
-    for part in usage.list("BuildCache") {
-        let since = |field: &str| units::ago(Timestamp::now(), units::moment(part.text(field)));
+    for part in usage.build_cache.iter().flatten() {
+        let since = |time: &str| units::ago(Timestamp::now(), units::moment(time));
         list.push([
-            ("ID", part.text("ID").to_owned()),
-            ("CacheType", part.text("Type").to_owned()),
-            ("Size", units::size(part.int("Size"))),
-            ("CreatedSince", since("CreatedAt")),
-            ("LastUsedSince", since("LastUsedAt")),
-            ("UsageCount", part.int("UsageCount").to_string()),
-            ("Shared", part.flag("Shared").to_string()),
-            ("Description", units::ellipsis(part.text("Description"), 50)),
+            ("ID", part.id.clone()),
+            ("CacheType", part.r#type.clone()),
+            ("Size", units::size(part.size)),
+            ("CreatedSince", since(&part.created_at)),
+            ("LastUsedSince", since(&part.last_used_at)),
+            ("UsageCount", part.usage_count.to_string()),
+            ("Shared", part.shared.to_string()),
+            ("Description", units::ellipsis(&part.description, 50)),
         ]);
     }
     list
@@ -238,7 +223,7 @@ mod tests {
     fn the_summary_counts_what_is_in_use() {
         let usage = json!({"LayersSize": 1000, "Images": [{"Containers": 1, "Size": 400}, {"Containers": 0, "Size": 600}],
             "Containers": [{"State": "running", "SizeRw": 10}, {"State": "exited", "SizeRw": 30}], "Volumes": null});
-        let text = summary(&usage).render(&ListOptions::default()).unwrap();
+        let text = summary(&serde_json::from_value(usage).unwrap()).render(&ListOptions::default()).unwrap();
         assert!(text.contains("Images          2         1         1kB       600B (60%)"), "{text}");
         assert!(text.contains("30B (75%)"), "{text}");
     }

@@ -3,11 +3,14 @@
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::name::DOCKER_VERSION;
 use crate::table;
+use crate::table::capital;
 use crate::units;
 use clap::Args;
+use gantry_api::swarm::SwarmInfo;
+use gantry_api::system::InfoResponse;
+use gantry_endpoints::docker::GetInfo;
 use serde_json::Value;
 
 /// Arguments of `gantry info`.
@@ -20,9 +23,8 @@ pub struct Arguments {
 
 /// Prints system-wide information about the daemon.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let info = context.client.get("/info").await?;
     if let Some(format) = arguments.format.as_deref() {
-        let mut whole = info;
+        let mut whole = context.client.parse(GetInfo {}.into()).await?;
         if let Value::Object(fields) = &mut whole {
             // Listing plugins spawns one process each, so skip it for scripts that query other fields.
             let is_wanted = format == "json"
@@ -40,143 +42,134 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         table::out(&inspect::render(&[whole], Some(format))?);
         return Ok(());
     }
+    let info = context.client.call(GetInfo {}).await?;
     table::out(&text(&info));
-    for warning in info.list("Warnings") {
-        eprintln!("{}", warning.as_str().unwrap_or_default());
-    }
+    info.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     Ok(())
 }
 
-fn names(value: &Value) -> String {
-    value.list("").iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
+/// Appends a line for each field that has a value.
+fn add(out: &mut String, fields: &[(&str, &dyn std::fmt::Display)]) {
+    let shown =
+        fields.iter().map(|(label, value)| (label, value.to_string())).filter(|(_, value)| !value.is_empty());
+    out.extend(shown.map(|(label, value)| format!(" {label}: {value}\n")));
 }
 
-fn text(info: &Value) -> String {
+fn text(info: &InfoResponse) -> String {
     let mut out = format!(
         "Client: Gantry\n Version:    {DOCKER_VERSION}\n Gantry Version: {}\n\nServer:\n",
         env!("CARGO_PKG_VERSION")
     );
-    let mut line = |label: &str, value: String| {
-        if !value.is_empty() {
-            out.push_str(&format!(" {label}: {value}\n"));
-        }
-    };
-    line("Containers", info.int("Containers").to_string());
-    line(" Running", info.int("ContainersRunning").to_string());
-    line(" Paused", info.int("ContainersPaused").to_string());
-    line(" Stopped", info.int("ContainersStopped").to_string());
-    line("Images", info.int("Images").to_string());
-    line("Server Version", info.text("ServerVersion").to_owned());
-    line("Gantry Version", info.text("GantryVersion").to_owned());
-    line("Storage Driver", info.text("Driver").to_owned());
-    for pair in info.list("DriverStatus") {
-        if let [name, value] = pair.list("") {
-            line(
-                &format!(" {}", name.as_str().unwrap_or_default()),
-                value.as_str().unwrap_or_default().to_owned(),
-            );
-        }
+    add(
+        &mut out,
+        &[
+            ("Containers", &info.containers),
+            (" Running", &info.containers_running),
+            (" Paused", &info.containers_paused),
+            (" Stopped", &info.containers_stopped),
+            ("Images", &info.images),
+            ("Server Version", &info.server_version),
+            ("Gantry Version", &info.gantry_version),
+            ("Storage Driver", &info.driver),
+        ],
+    );
+    for [name, value] in &info.driver_status {
+        add(&mut out, &[(&format!(" {name}"), value)]);
     }
-    line("Logging Driver", info.text("LoggingDriver").to_owned());
-    line("Cgroup Driver", info.text("CgroupDriver").to_owned());
-    line("Cgroup Version", info.text("CgroupVersion").to_owned());
-    let plugins = info.at("Plugins");
+    add(
+        &mut out,
+        &[
+            ("Logging Driver", &info.logging_driver),
+            ("Cgroup Driver", &info.cgroup_driver),
+            ("Cgroup Version", &info.cgroup_version),
+        ],
+    );
     out.push_str(" Plugins:\n");
-    for kind in
-        ["Volume", "Network", "Authorization", "Log"].into_iter().filter(|kind| !plugins.at(kind).is_null())
-    {
-        out.push_str(&format!("  {kind}: {}\n", names(plugins.at(kind))));
+    let plugins = &info.plugins;
+    for (kind, names) in [
+        ("Volume", Some(&plugins.volume)),
+        ("Network", Some(&plugins.network)),
+        ("Authorization", plugins.authorization.as_ref()),
+        ("Log", Some(&plugins.log)),
+    ] {
+        out.extend(names.map(|names| format!("  {kind}: {}\n", names.join(" "))));
     }
-    out.push_str(&swarm(info.at("Swarm")));
-    let mut line = |label: &str, value: String| {
-        if !value.is_empty() {
-            out.push_str(&format!(" {label}: {value}\n"));
-        }
-    };
-    let runtimes: Vec<&str> = info.pairs("Runtimes").iter().map(|(name, _)| *name).collect();
-    line("Runtimes", runtimes.join(" "));
-    line("Default Runtime", info.text("DefaultRuntime").to_owned());
-    line("Init Binary", info.text("InitBinary").to_owned());
-    let security = info.list("SecurityOptions");
-    if !security.is_empty() {
+    out.push_str(&swarm(&info.swarm));
+    let runtimes = Vec::from_iter(info.runtimes.keys().map(String::as_str)).join(" ");
+    add(
+        &mut out,
+        &[
+            ("Runtimes", &runtimes),
+            ("Default Runtime", &info.default_runtime),
+            ("Init Binary", &info.init_binary),
+        ],
+    );
+    if !info.security_options.is_empty() {
         out.push_str(" Security Options:\n");
-        for option in security.iter().filter_map(Value::as_str) {
-            for (index, field) in option.split(',').enumerate() {
-                let value = field.split_once('=').map_or(field, |(_, value)| value);
-                let key = field.split_once('=').map_or(field, |(key, _)| key);
-                let mut letters = key.chars();
-                let key = letters.next().map(|c| c.to_uppercase().chain(letters).collect::<String>());
-                let key = key.unwrap_or_default();
-                out.push_str(&if index == 0 {
-                    format!("  {value}\n")
-                } else {
-                    format!("   {key}: {value}\n")
-                });
-            }
-        }
     }
-    let mut line = |label: &str, value: String| {
-        if !value.is_empty() {
-            out.push_str(&format!(" {label}: {value}\n"));
-        }
-    };
-    line("Kernel Version", info.text("KernelVersion").to_owned());
-    line("Operating System", info.text("OperatingSystem").to_owned());
-    line("OSType", info.text("OSType").to_owned());
-    line("Architecture", info.text("Architecture").to_owned());
-    line("CPUs", info.int("NCPU").to_string());
-    line("Total Memory", units::bytes(info.int("MemTotal")));
-    line("Name", info.text("Name").to_owned());
-    line("ID", info.text("ID").to_owned());
-    line("Docker Root Dir", info.text("DockerRootDir").to_owned());
-    line("Debug Mode", info.flag("Debug").to_string());
-    line("Experimental", info.flag("ExperimentalBuild").to_string());
-    let registries = info.pairs("RegistryConfig.IndexConfigs");
-    let insecure = registries.iter().filter(|(_, config)| !config.flag("Secure")).map(|(name, _)| *name);
-    let ranges = info.list("RegistryConfig.InsecureRegistryCIDRs").iter().filter_map(Value::as_str);
-    let insecure: Vec<&str> = insecure.chain(ranges).collect();
+    for (index, field) in info.security_options.iter().flat_map(|option| option.split(',').enumerate()) {
+        let (key, value) = field.split_once('=').unwrap_or((field, field));
+        out.push_str(&if index == 0 {
+            format!("  {value}\n")
+        } else {
+            format!("   {}: {value}\n", capital(key))
+        });
+    }
+    add(
+        &mut out,
+        &[
+            ("Kernel Version", &info.kernel_version),
+            ("Operating System", &info.operating_system),
+            ("OSType", &info.os_type),
+            ("Architecture", &info.architecture),
+            ("CPUs", &info.ncpu),
+            ("Total Memory", &units::bytes(info.mem_total)),
+            ("Name", &info.name),
+            ("ID", &info.id),
+            ("Docker Root Dir", &info.docker_root_dir),
+            ("Debug Mode", &info.debug),
+            ("Experimental", &info.experimental_build),
+        ],
+    );
+    let registries = info.registry_config.clone().unwrap_or_default();
+    let insecure =
+        registries.index_configs.into_iter().filter(|(_, config)| !config.secure).map(|(name, _)| name);
+    let insecure = Vec::from_iter(insecure.chain(registries.insecure_registry_cidrs));
     if !insecure.is_empty() {
-        out.push_str(" Insecure Registries:\n");
-        for registry in insecure {
-            out.push_str(&format!("  {registry}\n"));
-        }
+        out.push_str(&format!(" Insecure Registries:\n  {}\n", insecure.join("\n  ")));
     }
-    out.push_str(&format!(" Live Restore Enabled: {}\n", info.flag("LiveRestoreEnabled")));
+    add(&mut out, &[("Live Restore Enabled", &info.live_restore_enabled)]);
     out
 }
 
-fn swarm(swarm: &Value) -> String {
-    let state = swarm.text("LocalNodeState");
-    let mut out = format!(" Swarm: {state}\n");
-    if matches!(state, "inactive" | "locked" | "") {
+fn swarm(swarm: &SwarmInfo) -> String {
+    let mut out = format!(" Swarm: {}\n", swarm.local_node_state);
+    if matches!(swarm.local_node_state.as_str(), "inactive" | "locked" | "") {
         return out;
     }
-    let mut line = |label: &str, value: String| out.push_str(&format!("  {label}: {value}\n"));
-    line("NodeID", swarm.text("NodeID").to_owned());
-    if !swarm.text("Error").is_empty() {
-        line("Error", swarm.text("Error").to_owned());
+    add(
+        &mut out,
+        &[(" NodeID", &swarm.node_id), (" Error", &swarm.error), (" Is Manager", &swarm.control_available)],
+    );
+    if swarm.control_available {
+        let cluster = swarm.cluster.clone().unwrap_or_default();
+        add(
+            &mut out,
+            &[
+                (" ClusterID", &cluster.id),
+                (" Managers", &swarm.managers.unwrap_or(0)),
+                (" Nodes", &swarm.nodes.unwrap_or(0)),
+                (" Default Address Pool", &cluster.default_addr_pool.join("  ")),
+                (" SubnetSize", &cluster.subnet_size),
+                (" Data Path Port", &cluster.data_path_port),
+                (" Data Path Encryption", &if cluster.encrypted { "WireGuard" } else { "" }),
+            ],
+        );
     }
-    line("Is Manager", swarm.flag("ControlAvailable").to_string());
-    if swarm.flag("ControlAvailable") {
-        line("ClusterID", swarm.text("Cluster.ID").to_owned());
-        line("Managers", swarm.int("Managers").to_string());
-        line("Nodes", swarm.int("Nodes").to_string());
-        let pools: Vec<&str> =
-            swarm.list("Cluster.DefaultAddrPool").iter().filter_map(Value::as_str).collect();
-        line("Default Address Pool", pools.join("  "));
-        line("SubnetSize", swarm.int("Cluster.SubnetSize").to_string());
-        line("Data Path Port", swarm.int("Cluster.DataPathPort").to_string());
-        if swarm.flag("Cluster.GantryEncrypted") {
-            line("Data Path Encryption", "WireGuard".to_owned());
-        }
-    }
-    line("Node Address", swarm.text("NodeAddr").to_owned());
-    let managers: Vec<&str> = swarm.list("RemoteManagers").iter().map(|m| m.text("Addr")).collect();
+    add(&mut out, &[(" Node Address", &swarm.node_addr)]);
+    let managers = Vec::from_iter(swarm.remote_managers.iter().flatten().map(|it| it.addr.as_str()));
     if !managers.is_empty() {
-        out.push_str("  Manager Addresses:\n");
-        for address in managers {
-            out.push_str(&format!("   {address}\n"));
-        }
+        out.push_str(&format!("  Manager Addresses:\n   {}\n", managers.join("\n   ")));
     }
     out
 }
@@ -188,8 +181,10 @@ mod tests {
 
     #[test]
     fn a_cluster_is_shown_only_where_there_is_one() {
-        assert_eq!(swarm(&json!({"LocalNodeState": "inactive"})), " Swarm: inactive\n");
-        let text = swarm(&json!({"LocalNodeState": "active", "ControlAvailable": true, "Managers": 3}));
+        let parse = |json| serde_json::from_value(json).unwrap();
+        assert_eq!(swarm(&parse(json!({"LocalNodeState": "inactive"}))), " Swarm: inactive\n");
+        let text =
+            swarm(&parse(json!({"LocalNodeState": "active", "ControlAvailable": true, "Managers": 3})));
         assert!(text.contains("  Managers: 3\n"));
     }
 }

@@ -1,14 +1,12 @@
 //! `gantry login`
 
 use crate::auth::{self, CredentialLocation, Credentials};
-use crate::client::Call;
 use crate::command::{prompt, rbac};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
-use serde_json::Value;
+use gantry_endpoints::docker::CheckAuth;
 use std::io::{Read, stdin};
 
 /// Arguments of `gantry login`.
@@ -56,8 +54,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         eprintln!("WARNING! Using --password via the CLI is insecure. Use --password-stdin.");
     }
     let body = auth::auth_config(&credentials, &server);
-    let answer: Value = context.client.json(Call::post("/auth").json(&body)).await?;
-    let token = answer.text("IdentityToken").to_owned();
+    let answer = context.client.call(CheckAuth { body }).await?;
+    let token = answer.identity_token;
     let keep = if token.is_empty() {
         credentials
     } else {
@@ -70,7 +68,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         );
         eprintln!("Configure a credential helper to remove this warning.");
     }
-    let status = answer.text("Status");
+    let status = &answer.status;
     table::line(if status.is_empty() { "Login Succeeded" } else { status });
     Ok(())
 }

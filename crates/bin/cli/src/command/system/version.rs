@@ -4,9 +4,11 @@ use crate::client::API_VERSION;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
+use gantry_api::system::VersionResponse;
+use gantry_endpoints::docker::GetVersion;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// Arguments of `gantry version`.
@@ -19,7 +21,7 @@ pub struct Arguments {
 
 /// Prints the client and server versions. The client version is printed even if the daemon is unreachable.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let server = context.client.get::<Value>("/version").await;
+    let server = context.client.parse::<Value>(GetVersion {}.into()).await;
     let spoken = context.client.version().await.unwrap_or(API_VERSION).to_owned();
     let client = json!({
         "Version": crate::name::DOCKER_VERSION,
@@ -39,7 +41,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             }
             table::out(&inspect::render(std::slice::from_ref(&both), Some(format))?);
         }
-        None => table::out(&text(&both)),
+        None => table::out(&text(
+            &spoken,
+            server.as_ref().ok().and_then(|it| VersionResponse::deserialize(it).ok()),
+        )),
     }
     match server {
         Err(Error::Connect { host, source }) => Err(Error::Connect { host, source }),
@@ -68,25 +73,23 @@ fn words(key: &str) -> &str {
     }
 }
 
-fn text(both: &Value) -> String {
+fn text(api_version: &str, server: Option<VersionResponse>) -> String {
     let mut lines = vec![
         "Client: Gantry".to_owned(),
-        format!(" Version:           {}", both.text("Client.Version")),
-        format!(" Gantry version:    {}", both.text("Client.GantryVersion")),
-        format!(" API version:       {}", both.text("Client.ApiVersion")),
-        format!(" OS/Arch:           {}/{}", both.text("Client.Os"), both.text("Client.Arch")),
+        format!(" Version:           {}", crate::name::DOCKER_VERSION),
+        format!(" Gantry version:    {}", env!("CARGO_PKG_VERSION")),
+        format!(" API version:       {api_version}"),
+        format!(" OS/Arch:           {}/{}", std::env::consts::OS, arch()),
         String::new(),
     ];
-    let server = both.at("Server");
-    if !server.is_null() {
-        let platform = server.text("Platform.Name");
+    if let Some(server) = server {
+        let platform = &server.platform.name;
         lines.push(format!("Server: {}", if platform.is_empty() { "Engine" } else { platform }));
-        for component in server.list("Components") {
-            lines.push(format!(" {}:", component.text("Name")));
-            lines.push(format!("  {:<17} {}", "Version:", component.text("Version")));
-            for (key, value) in component.pairs("Details") {
-                let text = value.as_str().unwrap_or_default();
-                if !text.is_empty() && !matches!(key, "Experimental" | "Os" | "Arch") {
+        for component in &server.components {
+            lines.push(format!(" {}:", component.name));
+            lines.push(format!("  {:<17} {}", "Version:", component.version));
+            for (key, text) in &component.details {
+                if !text.is_empty() && !matches!(key.as_str(), "Experimental" | "Os" | "Arch") {
                     lines.push(format!("  {:<17} {text}", format!("{}:", words(key))));
                 }
             }

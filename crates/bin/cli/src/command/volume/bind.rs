@@ -1,17 +1,14 @@
 //! `gantry volume bind`
 
-use crate::client::segment;
-use crate::command::inspect::{Kind, object};
-use crate::command::prompt;
+use crate::command::{inspect, prompt};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
+use gantry_endpoints::docker::InspectVolume;
 use gantry_endpoints::resources::PutResource;
 use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource};
-use serde_json::{Value, json};
 
 /// Arguments of `gantry volume bind`.
 #[derive(Debug, Args)]
@@ -27,10 +24,10 @@ pub struct Arguments {
 
 /// Binds a volume to a node. No data is copied or removed.
 pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context) -> Result<()> {
-    let found = object(Kind::Node, &node, false, context).await?;
-    let (id, name) = (found.text("ID"), Volume::name_of(&volume));
+    let (id, name) = (inspect::node(&node, context).await?.id, Volume::name_of(&volume));
     let request = |dry_run| {
-        let body = RawResource::new(Volume::KIND, &volume, &json!({"NodeID": id}));
+        let body =
+            RawResource::new(Volume::KIND, &volume, &Volume { node_id: id.clone(), ..Volume::default() });
         PutResource { kind: Volume::KIND.into(), name: volume.clone(), dry_run, body }
     };
     context.client.call(request(true)).await?;
@@ -42,7 +39,7 @@ pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context
                 host.path
             )
         }
-        None => match context.on_node(id).client.get::<Value>(format!("/volumes/{}", segment(name))).await {
+        None => match context.on_node(id.as_str()).client.call(InspectVolume { name: name.into() }).await {
             Ok(_) => format!("use the existing volume {name} on node {node}"),
             Err(error) if error.is_not_found() => format!("start with an EMPTY volume {name} on node {node}"),
             Err(error) => return Err(error),

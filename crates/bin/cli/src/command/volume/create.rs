@@ -1,12 +1,12 @@
 //! `gantry volume create`
 
-use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{syntax, table};
 use clap::Args;
-use gantry_api::volume::{VolumeCreateBody, VolumeInfo};
+use gantry_api::volume::VolumeCreateBody;
 use gantry_deploy::project::ensure_cluster;
+use gantry_endpoints::docker::CreateVolume;
 use gantry_model::cluster_volume::{
     CapacityRange, ClusterVolumeSpec, MountVolume, Topology, TopologyRequirement, VolumeAccessMode,
     VolumeAvailability, VolumeScope, VolumeSecret, VolumeSharing,
@@ -119,7 +119,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if spec.cluster_volume_spec.is_some() {
         ensure_cluster(context).await?;
     }
-    let answer: VolumeInfo = context.client.json(Call::post("/volumes/create").json(&spec)).await?;
+    let answer = context.client.call(CreateVolume { body: spec }).await?;
     table::line(&answer.name);
     Ok(())
 }

@@ -1,19 +1,19 @@
 //! `gantry volume ls`
 
 use super::mv;
-use crate::client::{Call, Query};
+use crate::client::parse_filters;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use gantry_api::volume::{VolumeInfo, VolumeList};
+use gantry_api::volume::VolumeInfo;
+use gantry_endpoints::docker::{ListNodes, ListVolumes};
+use gantry_model::node::{Node, NodeState};
 use gantry_model::task_volume::{SET_ASIDE_INFIX, is_set_aside};
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::Resource;
 use gantry_resources::volume::Volume;
-use serde_json::Value;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -50,8 +50,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
     let records = context.client.resources(Volume::KIND, filters).await?;
-    let nodes: Value = context.client.get("/nodes").await?;
-    let nodes: HashMap<&str, &Value> = nodes.list("").iter().map(|node| (node.text("ID"), node)).collect();
+    let nodes = context.client.call(ListNodes::default()).await?;
+    let nodes: HashMap<&str, &Node> = nodes.iter().map(|node| (node.id.as_str(), node)).collect();
     let moves = mv::list(context).await?;
     let describe_move = |record: &str| match moves.iter().find(|(_, status)| status.is_moving(record)) {
         Some((_, status)) => {
@@ -59,7 +59,7 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
             format!(
                 "{}, to {}",
                 status.phase,
-                nodes.get(id).map_or(id, |node| node.text("Description.Hostname"))
+                nodes.get(id).map_or(id, |node| node.description.hostname.as_str())
             )
         }
         None if moves.iter().any(|(name, status)| name == record && status.phase == MovePhase::Failed) => {
@@ -76,9 +76,11 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
         columns.extend([("DRIVER", "Driver"), ("AVAILABILITY", "Availability"), ("STATUS", "Status")]);
     }
     let mut list = List::new(&columns, "Name");
-    let mut rows: Vec<(String, &str)> =
-        records.iter().map(|record| (record.metadata.name.clone(), record.spec.text("NodeID"))).collect();
-    let ready = nodes.iter().filter(|(_, node)| node.text("Status.State") == "ready");
+    let bindings = records.iter().map(super::binding).collect::<Result<Vec<_>>>()?;
+    let mut rows = Vec::from_iter(
+        records.iter().zip(&bindings).map(|(record, it)| (record.metadata.name.clone(), it.node_id.as_str())),
+    );
+    let ready = nodes.iter().filter(|(_, node)| node.status.state == NodeState::Ready);
     let asked = ready.map(|(id, _)| async move { (set_aside(id, filters, context).await, *id) });
     for (names, id) in stream::iter(asked).buffer_unordered(NODE_CONCURRENCY).collect::<Vec<_>>().await {
         rows.extend(names.into_iter().map(|name| (name, id)));
@@ -87,9 +89,9 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
     rows.dedup();
     for (name, id) in rows {
         let (node, status) = nodes.get(id).map_or((id, "removed"), |node| {
-            let (state, availability) = (node.text("Status.State"), node.text("Spec.Availability"));
+            let (state, availability) = (node.status.state.as_str(), node.spec.availability.as_str());
             (
-                node.text("Description.Hostname"),
+                node.description.hostname.as_str(),
                 if state == "ready" && availability != "active" { availability } else { state },
             )
         });
@@ -105,13 +107,13 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
     }
     for volume in shared {
         let published = volume.cluster_volume.iter().flat_map(|it| &it.publish_status);
-        let hosts: Vec<&Value> = published.filter_map(|it| nodes.get(it.node_id.as_str()).copied()).collect();
-        let column = |path: &str| Vec::from_iter(hosts.iter().map(|node| node.text(path))).join(",");
+        let hosts: Vec<&Node> = published.filter_map(|it| nodes.get(it.node_id.as_str()).copied()).collect();
+        let column = |cell: fn(&Node) -> &str| Vec::from_iter(hosts.iter().map(|node| cell(node))).join(",");
         let [availability, _, status] = cluster_fields(&volume);
         list.push([
             ("Name", volume.name),
-            ("Node", column("Description.Hostname")),
-            ("NodeStatus", column("Status.State")),
+            ("Node", column(|node| &node.description.hostname)),
+            ("NodeStatus", column(|node| node.status.state.as_str())),
             ("Move", String::new()),
             ("Driver", volume.driver),
             ("Availability", availability),
@@ -144,8 +146,7 @@ fn cluster_fields(volume: &VolumeInfo) -> [String; 3] {
 
 /// Fetches the node's volumes that match the filters.
 pub async fn read(filters: &[String], context: &Context) -> Result<Vec<VolumeInfo>> {
-    let query = Query::new().filters(filters)?;
-    let answer: VolumeList = context.client.json(Call::get("/volumes").query(query)).await?;
+    let answer = context.client.call(ListVolumes { filters: parse_filters(filters)? }).await?;
     answer.warnings.iter().flatten().for_each(|warning| eprintln!("WARNING: {warning}"));
     Ok(answer.volumes)
 }

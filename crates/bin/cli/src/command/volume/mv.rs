@@ -1,19 +1,17 @@
 //! `gantry volume move`
 
-use crate::command::inspect::{Kind, object};
 use crate::command::{operation, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
+use gantry_model::id::NodeId;
 use gantry_model::operation_status::{OperationState, OperationType};
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
 use gantry_resources::{RawResource, Resource};
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -42,10 +40,10 @@ pub async fn run(Arguments { cancel, detach, volume, node }: Arguments, context:
         return cancel_move(&volume, context).await;
     }
     let target = match &node {
-        Some(node) => object(Kind::Node, node, false, context).await?.text("ID").to_owned(),
-        None => String::new(),
+        Some(node) => crate::command::inspect::node(node, context).await?.id,
+        None => NodeId::default(),
     };
-    start(&volume, &target, context).await?;
+    start(&volume, target, context).await?;
     if detach {
         table::line(&volume);
         return Ok(());
@@ -55,11 +53,14 @@ pub async fn run(Arguments { cancel, detach, volume, node }: Arguments, context:
 
 /// Moves all volumes off a node, running one move at a time. Fails if any volume remains on the node.
 pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
-    let found = object(Kind::Node, node, false, context).await?;
+    let found = crate::command::inspect::node(node, context).await?;
     let mut tried = BTreeSet::new();
     loop {
-        let mut records = context.client.resources(Volume::KIND, &[]).await?;
-        records.retain(|it| it.spec.text("NodeID") == found.text("ID") && !it.spec.flag("Provisional"));
+        let mut records = Vec::new();
+        for record in context.client.resources(Volume::KIND, &[]).await? {
+            let binding = super::binding(&record)?;
+            records.extend((binding.node_id == found.id && !binding.provisional).then_some(record));
+        }
         // Host paths cannot be moved. The caller has checked that no running service uses one on this node.
         records.retain(|it| Volume::host_path(&it.metadata.name).is_none());
         let left: Vec<String> = records.into_iter().map(|record| record.metadata.name).collect();
@@ -76,7 +77,7 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
         };
         tried.insert(volume.clone());
         // A volume that cannot be moved on its own may still be moved as part of a later group.
-        match start(volume, "", context).await {
+        match start(volume, NodeId::default(), context).await {
             Ok(()) => follow(volume, context)
                 .await
                 .map_err(|error| error.about(&format!("node {node} was not drained")))?,
@@ -102,8 +103,8 @@ async fn inspect(name: &str, context: &Context) -> Result<VolumeMoveStatus> {
     )
 }
 
-async fn start(volume: &str, target: &str, context: &Context) -> Result<()> {
-    let body = RawResource::new(VolumeMove::KIND, volume, &json!({"NodeID": target}));
+async fn start(volume: &str, node_id: NodeId, context: &Context) -> Result<()> {
+    let body = RawResource::new(VolumeMove::KIND, volume, &VolumeMove { node_id });
     context
         .client
         .call(PutResource { kind: VolumeMove::KIND.into(), name: volume.to_owned(), dry_run: false, body })
@@ -113,8 +114,8 @@ async fn start(volume: &str, target: &str, context: &Context) -> Result<()> {
 
 /// Returns the hostname of a node, or its ID if it has been removed.
 pub(super) async fn hostname(id: &str, context: &Context) -> String {
-    let node = object(Kind::Node, id, false, context).await;
-    node.map_or_else(|_| id.to_owned(), |node| node.text("Description.Hostname").to_owned())
+    let node = crate::command::inspect::node(id, context).await;
+    node.map_or_else(|_| id.to_owned(), |node| node.description.hostname)
 }
 
 /// Displays a move's progress until it ends. Succeeds only if the services are running on the target node.

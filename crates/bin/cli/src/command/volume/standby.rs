@@ -1,23 +1,20 @@
 //! `gantry volume standby …` and `gantry volume promote`
 
 use super::mv::hostname;
-use crate::client::segment;
-use crate::command::inspect::{Kind, object};
 use crate::command::prompt;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table::{self, List};
 use crate::units;
 use clap::{Args, Subcommand};
+use gantry_endpoints::docker::InspectVolume;
 use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
 use gantry_model::duration;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_standby::{VolumeStandby, VolumeStandbyStatus};
 use gantry_resources::{RawResource, Resource};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use std::time::Duration;
 
 /// How long to wait for the node to turn its copy into the volume.
@@ -69,9 +66,9 @@ impl Standby {
             Self::Create { interval, volume, node } => {
                 let interval =
                     duration::parse(&interval).map_err(|error| Error::invalid(error.to_string()))?;
-                let mut spec = json!({"IntervalSeconds": interval.as_secs()});
+                let mut spec = VolumeStandby { interval_seconds: interval.as_secs(), ..Default::default() };
                 if let Some(node) = node {
-                    spec["NodeID"] = object(Kind::Node, &node, false, context).await?.text("ID").into();
+                    spec.node_id = crate::command::inspect::node(&node, context).await?.id;
                 }
                 check_btrfs(&volume, context).await?;
                 let body = RawResource::new(VolumeStandby::KIND, &volume, &spec);
@@ -92,11 +89,13 @@ impl Standby {
 async fn check_btrfs(volume: &str, context: &Context) -> Result<()> {
     let request = InspectResource { kind: Volume::KIND.into(), name: volume.to_owned() };
     let Ok(record) = context.client.call(request).await else { return Ok(()) };
-    let path = format!("/volumes/{}", segment(Volume::name_of(volume)));
-    match context.on_node(record.spec.text("NodeID")).client.get::<Value>(path).await {
-        Ok(found) if found.text("Options.filesystem").is_empty() => Err(Error::invalid(format!(
-            "cannot keep a standby copy of volume {volume}: it does not have the option filesystem=btrfs"
-        ))),
+    let request = InspectVolume { name: Volume::name_of(volume).into() };
+    match context.on_node(super::binding(&record)?.node_id.as_str()).client.call(request).await {
+        Ok(found) if found.options.as_ref().is_none_or(|it| !it.contains_key("filesystem")) => {
+            Err(Error::invalid(format!(
+                "cannot keep a standby copy of volume {volume}: it does not have the option filesystem=btrfs"
+            )))
+        }
         _ => Ok(()),
     }
 }
@@ -159,8 +158,11 @@ pub async fn promote(PromoteArguments { force, volume }: PromoteArguments, conte
         )));
     };
     let request = |dry_run| {
-        let body =
-            RawResource::new(Volume::KIND, &volume, &json!({"NodeID": status.node_id, "ID": status.id}));
+        let body = RawResource::new(
+            Volume::KIND,
+            &volume,
+            &Volume { node_id: status.node_id.clone(), id: status.id.clone(), provisional: false },
+        );
         PutResource { kind: Volume::KIND.into(), name: volume.clone(), dry_run, body }
     };
     context.client.call(request(true)).await?;

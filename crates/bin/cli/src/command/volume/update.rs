@@ -1,10 +1,10 @@
 //! `gantry volume update`
 
-use crate::client::{Call, Query, segment};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
-use gantry_api::volume::{VolumeInfo, VolumeUpdateBody};
+use gantry_api::volume::VolumeUpdateBody;
+use gantry_endpoints::docker::{InspectVolume, UpdateVolume};
 use gantry_model::cluster_volume::{ClusterVolumeSpec, VolumeAvailability};
 
 /// Arguments of `gantry volume update`.
@@ -19,12 +19,10 @@ pub struct Arguments {
 
 /// Changes a cluster volume's availability.
 pub async fn run(Arguments { availability, volume: name }: Arguments, context: &Context) -> Result<()> {
-    let found: VolumeInfo = context.client.get(format!("/volumes/{}", segment(&name))).await?;
+    let found = context.client.call(InspectVolume { name: name.clone() }).await?;
     let not_updatable = || Error::invalid(format!("cannot update {name}: it is not a cluster volume"));
     let volume = found.cluster_volume.ok_or_else(not_updatable)?;
     let body = VolumeUpdateBody { spec: ClusterVolumeSpec { availability, ..volume.spec } };
     // Version 0 skips the check, which a concurrent change of the volume's status would fail.
-    let call = Call::new(http::Method::PUT, format!("/volumes/{}", volume.id))
-        .query(Query::new().set("version", "0"));
-    context.client.execute(call.json(&body)).await
+    context.client.call(UpdateVolume { name: volume.id, version: Some(0), body }).await
 }

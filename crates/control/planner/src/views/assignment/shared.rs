@@ -7,7 +7,6 @@ use super::rbac::RbacRecords;
 use crate::constraint::Constraints;
 use crate::state::State;
 use crate::table::Changed;
-
 use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::list::{Keyed, update_sorted};

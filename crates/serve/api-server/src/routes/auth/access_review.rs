@@ -2,9 +2,10 @@
 //! both locally.
 
 use crate::daemon::{Daemon, Shared};
-use gantry_auth::resource::ResourceParam;
+use gantry_auth::resource::Resource;
 use gantry_auth::{AuditEvent, Principal, admission};
 use gantry_endpoints::auth::{GetIdentity, ReviewAccess};
+use gantry_endpoints::permission::ResourceParam;
 use gantry_http_server::ApiError;
 use gantry_model::reference::Reference;
 use gantry_rbac::api::{AccessReview, Whoami};
@@ -107,7 +108,7 @@ async fn attempt(
             &daemon.authorizer,
             principal,
             verb,
-            &subject.find(&daemon.authorizer, name, None, principal).await?,
+            &Resource::find(*subject, &daemon.authorizer, name, None, principal).await?,
         );
     }
     match (verb, kind) {

@@ -106,12 +106,12 @@ fn security_options(daemon: &Daemon) -> Vec<String> {
     named.chain(daemon.settings.info.security_options.iter().cloned()).collect()
 }
 
-fn generic_resources(daemon: &Daemon) -> Option<Vec<serde_json::Value>> {
+fn generic_resources(daemon: &Daemon) -> Option<Vec<gantry_model::service::GenericResource>> {
     let offers = gantry_executor::generic_resources::offers(
         &daemon.settings.generic_resources,
         &daemon.engine.devices(),
     );
-    (!offers.is_empty()).then(|| offers.iter().map(|one| serde_json::json!(one)).collect())
+    (!offers.is_empty()).then_some(offers)
 }
 
 /// Returns the storage driver status. Clients use `driver-type` to detect support for multi-platform images.

@@ -4,11 +4,10 @@ use crate::daemon::Shared;
 use crate::routes::{build, containers, images, volumes};
 use gantry_api::container::ContainerSummary;
 use gantry_api::image::ImageSummary;
-use gantry_api::system::DiskUsage;
+use gantry_api::system::{BuildCacheRecord, DiskUsage};
 use gantry_api::volume::{VolumeInfo, VolumeUsage};
 use gantry_http_server::{ApiError, Reply, RequestContext, stream};
 use serde::Serialize;
-use serde_json::Value;
 
 /// The values that `GET /system/df` accepts for its `type` parameter.
 const KINDS: [&str; 4] = ["container", "image", "volume", "build-cache"];
@@ -66,7 +65,7 @@ struct UsageByType<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     volume_usage: Option<Usage<'a, VolumeInfo>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    build_cache_usage: Option<Usage<'a, Value>>,
+    build_cache_usage: Option<Usage<'a, BuildCacheRecord>>,
 }
 
 impl<'a> UsageByType<'a> {
@@ -85,8 +84,7 @@ impl<'a> UsageByType<'a> {
                 volume.usage_data.as_ref().map_or((false, 0), |usage| (usage.ref_count > 0, usage.size))
             }),
             build_cache_usage: Usage::new(all.build_cache.as_deref(), verbose, |record| {
-                let size = record["Size"].as_i64().filter(|_| record["Shared"] != true);
-                (record["InUse"] == true, size.unwrap_or(0))
+                (record.in_use, if record.shared { 0 } else { record.size })
             }),
         }
     }

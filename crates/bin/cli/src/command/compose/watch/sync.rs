@@ -1,12 +1,12 @@
 //! Syncs changed files into a service's containers.
 
 use super::rule::{Changes, Rule};
-use crate::client::{Call, Query, segment};
+use crate::client::Call;
 use crate::command::container::exec;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use gantry_deploy::containers::of_application;
-use http::Method;
+use gantry_endpoints::docker::{PutArchive, RestartContainer};
 use std::io::Cursor;
 use std::path::Path;
 
@@ -21,9 +21,13 @@ pub async fn sync_changes(project: &str, rule: &Rule, changes: &Changes, context
     let archive = pack(rule, &changes.written)?;
     for container in of_application(project, &rule.service, context).await? {
         if !changes.written.is_empty() {
-            let query = Query::new().set("path", "/").set("noOverwriteDirNonDir", "true");
-            let call = Call::new(Method::PUT, format!("/containers/{}/archive", segment(&container.id)));
-            let call = call.query(query).stream(Cursor::new(archive.clone()), "application/x-tar");
+            let request = PutArchive {
+                id: container.id.clone(),
+                path: "/".into(),
+                keep_types: true,
+                copy_owners: false,
+            };
+            let call = Call::from(request).stream(Cursor::new(archive.clone()), "application/x-tar");
             container.node.client.execute(call).await?;
         }
         if !changes.removed.is_empty() {
@@ -58,11 +62,7 @@ fn pack(rule: &Rule, names: &[String]) -> Result<Vec<u8>> {
 /// Restarts the containers in place so that they keep the synced files.
 pub async fn restart(project: &str, rule: &Rule, context: &Context) -> Result<()> {
     for container in of_application(project, &rule.service, context).await? {
-        container
-            .node
-            .client
-            .post(format!("/containers/{}/restart", segment(&container.id)), Query::new())
-            .await?;
+        container.node.client.call(RestartContainer { id: container.id, ..Default::default() }).await?;
     }
     Ok(())
 }

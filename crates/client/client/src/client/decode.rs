@@ -1,0 +1,126 @@
+//! Decodes JSON responses, also those of a newer daemon or of dockerd.
+
+use crate::error::{Error, Result};
+use gantry_endpoints::Operation;
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
+use serde_json::Value;
+use serde_path_to_error::Segment;
+use std::collections::BTreeMap;
+
+/// How many different values of one response may be unknown.
+const MAX_UNKNOWN_VALUES: usize = 16;
+
+/// Decodes the response to the request `name`, and checks its required fields.
+///
+/// Unknown fields are ignored. In Docker's API, so is a field that is null or has an unknown value, such as a
+/// new state, unless it is in a spec: a command could write that back without the setting.
+pub(super) fn decode<T: DeserializeOwned>(body: &[u8], name: &str, operation: &Operation) -> Result<T> {
+    let invalid = |reason: &dyn std::fmt::Display| Error::Answer {
+        operation: name.to_owned(),
+        source: serde_json::Error::custom(reason),
+    };
+    let body = if body.trim_ascii().is_empty() { b"null" } else { body.trim_ascii() };
+    if let Some(key) = missing_key(body, operation.required_fields) {
+        return Err(invalid(&format!("missing field `{key}`")));
+    }
+    if let Ok(decoded) = serde_json::from_slice(body) {
+        return Ok(decoded);
+    }
+    let (mut document, mut ignored) = (serde_json::from_slice::<Value>(body).map_err(|it| invalid(&it))?, 0);
+    if operation.is_docker() {
+        remove(&mut document, &|_, value| value.is_null());
+    }
+    loop {
+        let error = match serde_path_to_error::deserialize(&document) {
+            Ok(decoded) => return Ok(decoded),
+            Err(error) => error,
+        };
+        let field = error.path().iter().try_fold((None, &document), |(_, parent), segment| match segment {
+            Segment::Seq { index } => Some((None, parent.get(index)?)),
+            Segment::Map { key } if !is_spec(key) => Some((Some(key), parent.get(key)?)),
+            _ => None,
+        });
+        let is_unknown = operation.is_docker() && !error.inner().to_string().starts_with("invalid type");
+        match field.map(|(key, value)| (key, value.clone())) {
+            Some((Some(key), value)) if is_unknown && !value.is_object() && ignored < MAX_UNKNOWN_VALUES => {
+                remove(&mut document, &|other, it| other == key && *it == value);
+                ignored += 1;
+            }
+            _ => return Err(invalid(&error)),
+        }
+    }
+}
+
+fn missing_key<'k>(body: &[u8], required: &[&'k str]) -> Option<&'k str> {
+    type Keys = BTreeMap<String, IgnoredAny>;
+    // Other errors are reported when the body is decoded.
+    let objects: Vec<Keys> = match body.first() {
+        _ if required.is_empty() => return None,
+        Some(b'[') => serde_json::from_slice(body).ok()?,
+        _ => vec![serde_json::from_slice(body).ok()?],
+    };
+    required.iter().copied().find(|key| objects.iter().any(|keys| !keys.contains_key(*key)))
+}
+
+fn is_spec(key: &str) -> bool {
+    key.ends_with("Spec")
+}
+
+/// Removes fields by their key and value, outside specs.
+fn remove(document: &mut Value, is_meant: &dyn Fn(&str, &Value) -> bool) {
+    match document {
+        Value::Array(items) => items.iter_mut().for_each(|item| remove(item, is_meant)),
+        Value::Object(fields) => {
+            fields.retain(|key, value| !is_meant(key, value));
+            fields.iter_mut().filter(|(key, _)| !is_spec(key)).for_each(|(_, value)| remove(value, is_meant));
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_endpoints::Endpoint;
+    use gantry_endpoints::docker::{ImportImage, InspectSwarm, ListTasks};
+    use gantry_model::task::{Task, TaskState};
+
+    fn tasks(body: &str) -> Result<Vec<Task>, String> {
+        decode(
+            body.as_bytes(),
+            "GET /tasks",
+            &Operation { required_fields: &["ID"], ..*ListTasks::OPERATION },
+        )
+        .map_err(|error| error.sentence())
+    }
+
+    #[test]
+    fn a_missing_or_wrong_field_is_named_with_its_endpoint() {
+        let error = tasks(r#"[{"ID": "a"}, {"Slot": 1}]"#).unwrap_err();
+        assert_eq!(error, "GET /tasks: unexpected response from the daemon: missing field `ID`");
+        let error = tasks(r#"[{"ID": "a", "Slot": "one"}]"#).unwrap_err();
+        assert!(error.starts_with("GET /tasks") && error.contains("[0].Slot"), "{error}");
+        assert!(tasks("").is_err() && tasks("<html>").is_err());
+    }
+
+    #[test]
+    fn dockerd_has_nulls_and_negative_sizes() {
+        let body = br#"{"Version": {}, "Spec": {}, "JoinTokens": {"Worker": "w"}, "DefaultAddrPool": null}"#;
+        let swarm: gantry_api::swarm::SwarmView = decode(body, "", InspectSwarm::OPERATION).unwrap();
+        assert_eq!(swarm.join_tokens.worker, "w");
+        let body = br#"{"progressDetail": {"current": 1, "total": -1}}"#;
+        let message: gantry_api::progress::JsonMessage = decode(body, "", ImportImage::OPERATION).unwrap();
+        assert_eq!(message.progress_detail.map(|it| (it.current, it.total)), Some((Some(1), None)));
+    }
+
+    #[test]
+    fn what_a_newer_daemon_adds_is_ignored_outside_specs() {
+        let new = r#"{"ID": "a", "New": 1, "Slot": null, "Status": {"State": "dreaming", "Err": "why"}}"#;
+        let all =
+            tasks(&format!(r#"[{}, {{"ID": "b", "Status": {{"State": "running"}}}}]"#, [new; 40].join(",")))
+                .unwrap();
+        assert_eq!((all[39].status.err.as_str(), all[40].status.state), ("why", TaskState::Running));
+        let error = tasks(r#"[{"ID": "a", "Spec": {"RestartPolicy": {"Condition": "new"}}}]"#).unwrap_err();
+        assert!(error.contains("Spec.RestartPolicy.Condition"), "{error}");
+    }
+}
