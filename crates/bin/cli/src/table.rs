@@ -2,6 +2,7 @@
 
 use crate::error::Result;
 use crate::template::{HEADERS_KEY, Template};
+use clap::Args;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -17,12 +18,14 @@ pub struct List {
     quiet_field: &'static str,
 }
 
-/// Output options for a list.
-#[derive(Debug, Clone, Default)]
-pub struct ListOptions<'a> {
-    /// Value of `--format`, or `None` for the default table.
-    pub format: Option<&'a str>,
-    /// Whether to print only IDs or names (`--quiet`).
+/// Output options for a list, which are also the flags of most `ls` commands.
+#[derive(Debug, Default, Args)]
+pub struct ListOptions {
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long)]
+    pub format: Option<String>,
+    /// Only display names or IDs
+    #[arg(short, long)]
     pub quiet: bool,
 }
 
@@ -60,8 +63,8 @@ impl List {
     }
 
     /// Renders the list in the requested format.
-    pub fn render(&self, shape: &ListOptions<'_>) -> Result<String> {
-        let format = shape.format.unwrap_or("table");
+    pub fn render(&self, shape: &ListOptions) -> Result<String> {
+        let format = shape.format.as_deref().unwrap_or("table");
         if shape.quiet && matches!(format, "table") {
             return Ok(self
                 .rows
@@ -107,9 +110,14 @@ impl List {
     }
 
     /// Prints the list.
-    pub fn print(&self, shape: &ListOptions<'_>) -> Result<()> {
+    pub fn print(&self, shape: &ListOptions) -> Result<()> {
         out(&self.render(shape)?);
         Ok(())
+    }
+
+    /// Prints the list for a command that has no `--quiet` flag.
+    pub fn print_as(&self, format: Option<&str>) -> Result<()> {
+        self.print(&ListOptions { format: format.map(str::to_owned), quiet: false })
     }
 }
 
@@ -187,7 +195,7 @@ mod tests {
     }
 
     fn render(format: Option<&str>, quiet: bool) -> String {
-        sample().render(&ListOptions { format, quiet }).unwrap()
+        sample().render(&ListOptions { format: format.map(str::to_owned), quiet }).unwrap()
     }
 
     #[test]

@@ -1,11 +1,10 @@
 //! `gantry addon …`: manages databases and message brokers by name (docs/guides/addons.md).
 
 use super::service::exec;
-use super::settings::Listing;
 use super::{inspect, prompt};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use crate::{syntax, units};
 use clap::{Args, Subcommand};
 use gantry_compose::Variables;
@@ -69,7 +68,7 @@ pub enum Addon {
     #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
-        listing: Listing,
+        listing: ListOptions,
     },
     /// Restore an add-on's backups into a new add-on, or in place of its data
     Restore {
@@ -190,7 +189,7 @@ impl Addon {
             Self::Ls { listing } => {
                 let all = context.client.call(ListAddons {}).await;
                 let all = project::if_in_cluster(all, context).await?.unwrap_or_default();
-                list(&all).print(&listing.shape())
+                list(&all).print(&listing)
             }
             Self::Restore { time, replace: false, parameters, source, target, .. } => {
                 restore::copy(&source, &target.unwrap_or_default(), time, &parameters.values()?, context)

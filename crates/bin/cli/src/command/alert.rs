@@ -64,6 +64,6 @@ impl Alert {
         for reason in report.unknown {
             eprintln!("WARNING: the list may be incomplete: {reason}");
         }
-        list.print(&ListOptions { format: format.as_deref(), quiet })
+        list.print(&ListOptions { format, quiet })
     }
 }

@@ -2,11 +2,10 @@
 
 mod recover;
 
-use super::settings::Listing;
 use super::{plan, prompt};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
@@ -57,7 +56,7 @@ pub enum Backup {
     #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
-        listing: Listing,
+        listing: ListOptions,
         #[command(flatten)]
         source: Source,
         /// Service name or ID
@@ -161,7 +160,7 @@ impl Backup {
                 Ok(())
             }
             Self::Ls { listing, service: None, .. } => {
-                coverage(context.client.call(ListBackupCoverage {}).await?).print(&listing.shape())
+                coverage(context.client.call(ListBackupCoverage {}).await?).print(&listing)
             }
             Self::Ls { listing, source: Source { from, destination }, service: Some(id) } => {
                 let is_own = from.is_none() && destination.is_none();
@@ -170,7 +169,7 @@ impl Backup {
                         "{}. The backups of a removed service are kept, and are listed when it is deployed again",
                         error.sentence()
                     ))),
-                    backups => list(backups?).print(&listing.shape()),
+                    backups => list(backups?).print(&listing),
                 }
             }
             Self::Restore {

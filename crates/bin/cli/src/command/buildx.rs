@@ -5,7 +5,7 @@ use crate::command::builder::Builder;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::name::BUILDX_VERSION;
-use crate::table::{self, List, ListOptions};
+use crate::table::{self, List};
 use clap::{Args, Subcommand};
 use gantry_endpoints::images::InspectBuilder;
 use serde_json::{Map, json};
@@ -138,5 +138,5 @@ async fn list(format: Option<&str>, context: &Context) -> Result<()> {
     ];
     let mut list = List::new(&columns, "Name");
     list.push_object(Map::from_iter(row.map(|(key, value)| (key.to_owned(), value))));
-    list.print(&ListOptions { format, quiet: false })
+    list.print_as(format)
 }

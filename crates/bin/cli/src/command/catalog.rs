@@ -43,12 +43,8 @@ pub enum Catalog {
     /// List the templates
     #[command(visible_alias = "list")]
     Ls {
-        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-        #[arg(long)]
-        format: Option<String>,
-        /// Only display names
-        #[arg(short, long)]
-        quiet: bool,
+        #[command(flatten)]
+        listing: ListOptions,
         /// Only list templates that have all of these words in their name, description or tags
         words: Vec<String>,
     },
@@ -87,7 +83,7 @@ impl Catalog {
                 };
                 install(&template, &name, &options, context).await
             }
-            Self::Ls { format, quiet, words } => list(format.as_deref(), quiet, &words, context).await,
+            Self::Ls { listing, words } => list(&listing, &words, context).await,
             Self::Rm { name } => {
                 context.client.call(RemoveResource { kind: Stored::KIND.into(), name: name.clone() }).await?;
                 table::line(&name);
@@ -104,14 +100,14 @@ impl Catalog {
 }
 
 /// Prints the templates.
-async fn list(format: Option<&str>, quiet: bool, words: &[String], context: &Context) -> Result<()> {
+async fn list(listing: &ListOptions, words: &[String], context: &Context) -> Result<()> {
     let mut rows = List::new(&[("NAME", "Name"), ("DESCRIPTION", "Description")], "Name");
     let matches = |Entry { name, template, .. }: &&Entry| {
         let text = format!("{name} {} {}", template.description, template.tags.join(" ")).to_lowercase();
         words.iter().all(|word| text.contains(&word.to_lowercase()))
     };
     entries(context).await?.iter().filter(matches).for_each(|entry| rows.push_object(entry.describe()));
-    rows.print(&ListOptions { format, quiet })
+    rows.print(listing)
 }
 
 fn show(Entry { name, template, stored }: Entry, wants_file: bool) -> Result<()> {
@@ -148,5 +144,5 @@ fn show(Entry { name, template, stored }: Entry, wants_file: bool) -> Result<()>
             ("Description", parameter.description),
         ]);
     }
-    rows.print(&ListOptions { format: None, quiet: false })
+    rows.print_as(None)
 }

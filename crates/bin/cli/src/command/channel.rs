@@ -46,14 +46,7 @@ pub enum Channels {
     },
     /// List the channels, with the result of their last delivery
     #[command(visible_alias = "list")]
-    Ls {
-        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-        #[arg(long)]
-        format: Option<String>,
-        /// Only display names
-        #[arg(short, long)]
-        quiet: bool,
-    },
+    Ls(ListOptions),
     /// Remove one or more channels. Their secrets remain
     #[command(visible_alias = "remove")]
     Rm {
@@ -157,10 +150,7 @@ impl Channels {
             Self::Inspect { format, names } => {
                 resource::Resource::Inspect { format, kind, names }.run(context).await
             }
-            Self::Ls { format, quiet } => {
-                let channels = context.client.resources(&kind, &[]).await?;
-                rows(channels).print(&ListOptions { format: format.as_deref(), quiet })
-            }
+            Self::Ls(listing) => rows(context.client.resources(&kind, &[]).await?).print(&listing),
             Self::Rm { names } => resource::Resource::Rm { kind, names }.run(context).await,
             Self::Test { name } => {
                 match context.client.call(TestChannel { name: name.clone() }).await?.error.as_str() {

@@ -34,7 +34,7 @@ pub enum Contexts {
     Inspect(list::Inspect),
     /// List contexts
     #[command(alias = "list")]
-    Ls(list::Arguments),
+    Ls(crate::table::ListOptions),
     /// Remove one or more contexts
     #[command(alias = "remove")]
     Rm {

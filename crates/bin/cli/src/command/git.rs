@@ -52,12 +52,8 @@ pub enum Git {
         /// Also show inactive previews
         #[arg(short, long)]
         all: bool,
-        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-        #[arg(long)]
-        format: Option<String>,
-        /// Only display application names
-        #[arg(short, long)]
-        quiet: bool,
+        #[command(flatten)]
+        listing: ListOptions,
     },
     /// Deploy the latest commit again, even after a rollback, and retry failed previews
     Redeploy {
@@ -311,7 +307,7 @@ impl Git {
                         ),
                     ]);
                 }
-                rows.print(&ListOptions { format: None, quiet: false })
+                rows.print_as(None)
             }
             Self::Logs { application, number } => {
                 let (repository, found) = find(&application, context).await?;
@@ -326,9 +322,9 @@ impl Git {
                 }
                 Ok(())
             }
-            Self::Ls { all, format, quiet } => {
+            Self::Ls { all, listing } => {
                 let repositories = context.client.resources(GitRepository::KIND, &[]).await?;
-                rows(&repositories, all).print(&ListOptions { format: format.as_deref(), quiet })
+                rows(&repositories, all).print(&listing)
             }
             Self::Redeploy { detach, name } => {
                 let force = |spec: &mut GitRepository| {

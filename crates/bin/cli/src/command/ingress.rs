@@ -5,10 +5,9 @@ mod traefik;
 mod traefik_files;
 
 use crate::command::inspect;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::resources::{CheckIngressConfig, InspectResource, ListDashboardHosts, PutResource};
@@ -45,7 +44,7 @@ pub enum Ingress {
 pub enum Middleware {
     /// List shared middlewares
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Remove shared middlewares, which disables the routes that use them
     #[command(visible_alias = "remove")]
     Rm {
@@ -123,7 +122,7 @@ impl Ingress {
                 shown["Dashboard"]["Status"] = json!(context.client.call(ListDashboardHosts {}).await?);
                 return inspect::print(&[shown], &[], format.as_deref());
             }
-            Self::Middleware(Middleware::Ls(listing)) => return list(&config).print(&listing.shape()),
+            Self::Middleware(Middleware::Ls(listing)) => return list(&config).print(&listing),
             Self::Import(import) => return import.run(metadata, config, context).await,
             Self::Update(update) => update.apply(&mut config)?,
             Self::Middleware(Middleware::Set { name, options }) => {

@@ -4,10 +4,10 @@ use crate::command::each::call_each;
 use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::job::local;
 use crate::command::node::update::bound_services;
-use crate::command::settings::{Listing, merged};
+use crate::command::settings::merged;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::docker::GetInfo;
@@ -25,7 +25,7 @@ pub enum Maintenance {
     Inspect(KindArgs),
     /// List windows
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Remove one or more windows and reactivate their nodes immediately
     #[command(visible_alias = "remove")]
     Rm {
@@ -89,7 +89,7 @@ impl Maintenance {
                 return inspect::typed(arguments, Kind::Maintenance, context).await;
             }
             Maintenance::Ls(listing) => {
-                return list(client.call(ListWindows {}).await?).print(&listing.shape());
+                return list(client.call(ListWindows {}).await?).print(&listing);
             }
             Maintenance::Rm { names } => {
                 return call_each(&names, |name| RemoveWindow { name }, context).await;

@@ -1,10 +1,9 @@
 //! `gantry member …`
 
-use super::settings::Listing;
 use super::{plan, prompt};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use clap::Subcommand;
 use gantry_endpoints::plans::{ListMembers, ReplaceMember};
 use gantry_model::member::MemberView;
@@ -20,7 +19,7 @@ pub enum Member {
     #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
-        listing: Listing,
+        listing: ListOptions,
         /// Service name or ID
         service: String,
     },
@@ -52,7 +51,7 @@ impl Member {
     pub async fn run(self, context: &Context) -> Result<()> {
         let members = |service: &String| context.client.call(ListMembers { id: service.clone() });
         match self {
-            Self::Ls { listing, service } => list(members(&service).await?).print(&listing.shape()),
+            Self::Ls { listing, service } => list(members(&service).await?).print(&listing),
             Self::Seeds { service } => {
                 let ready = members(&service).await?.into_iter().filter(|member| member.ready);
                 let seeds: Vec<String> =

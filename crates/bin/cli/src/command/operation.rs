@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List, ListOptions};
+use crate::table::{self, List};
 use crate::units;
 use clap::Subcommand;
 use gantry_deploy::report::follow;
@@ -34,8 +34,9 @@ impl Operation {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
-            Self::Ls { format } => rows(context.client.call(ListOperations {}).await?)
-                .print(&ListOptions { format: format.as_deref(), quiet: false }),
+            Self::Ls { format } => {
+                rows(context.client.call(ListOperations {}).await?).print_as(format.as_deref())
+            }
             Self::Wait { r#type, name } => {
                 let name = name.or_else(|| r#type.is_singleton().then(|| DEFAULT_NAME.into()));
                 let name = name.ok_or_else(|| {

@@ -1,11 +1,10 @@
 //! `gantry plan …`
 
 use super::inspect;
-use super::settings::Listing;
 use crate::command::operation;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::{Args, Subcommand};
 use gantry_endpoints::plans::{ControlPlan, ListPlans, ListServicePlans};
@@ -31,7 +30,7 @@ pub enum Plan {
     #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
-        listing: Listing,
+        listing: ListOptions,
         /// Service name or ID [default: all services]
         service: Option<String>,
     },
@@ -71,7 +70,7 @@ impl Plan {
                     Some(id) => context.client.call(ListServicePlans { id }).await?,
                     None => context.client.call(ListPlans {}).await?,
                 };
-                return list(views).print(&listing.shape());
+                return list(views).print(&listing);
             }
             Self::Inspect { format, name } => {
                 let view = fetch(&name.service, &name.plan, context).await?;

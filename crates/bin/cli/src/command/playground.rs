@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::playground::{self, Options, Playground};
-use crate::table::{self, List, ListOptions};
+use crate::table::{self, List};
 use clap::{Args, Subcommand};
 
 /// Arguments of `gantry playground`.
@@ -123,5 +123,5 @@ fn status(arguments: &Status) -> Result<()> {
             ("Data", report.node.data.display().to_string()),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false })
+    list.print_as(arguments.format.as_deref())
 }

@@ -24,14 +24,7 @@ pub enum QosClass {
     Inspect(KindArgs),
     /// List QoS classes
     #[command(visible_alias = "list")]
-    Ls {
-        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-        #[arg(long)]
-        format: Option<String>,
-        /// Only display names
-        #[arg(short, long)]
-        quiet: bool,
-    },
+    Ls(ListOptions),
     /// Remove one or more unused QoS classes
     #[command(visible_alias = "remove")]
     Rm {
@@ -100,9 +93,7 @@ impl QosClass {
         match self {
             QosClass::Create(arguments) => create(&arguments, context).await,
             QosClass::Inspect(arguments) => inspect::typed(arguments, Kind::Class, context).await,
-            QosClass::Ls { format, quiet } => {
-                list(&ListOptions { format: format.as_deref(), quiet }, context).await
-            }
+            QosClass::Ls(listing) => list(&listing, context).await,
             QosClass::Rm { names } => call_each(&names, |name| RemoveQosClass { name }, context).await,
             QosClass::Update(arguments) => update(&arguments, context).await,
         }
@@ -129,7 +120,7 @@ async fn update(arguments: &Arguments, context: &Context) -> Result<()> {
     Ok(())
 }
 
-async fn list(shape: &ListOptions<'_>, context: &Context) -> Result<()> {
+async fn list(shape: &ListOptions, context: &Context) -> Result<()> {
     let mut list = List::new(&[("NAME", "Name"), ("SETTINGS", "Settings"), ("SERVICES", "Services")], "Name");
     for spec in context.client.call(ListQosClasses {}).await? {
         list.push([

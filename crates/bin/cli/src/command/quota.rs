@@ -2,10 +2,10 @@
 
 use crate::command::each::call_each;
 use crate::command::inspect::{self, Kind, KindArgs};
-use crate::command::settings::{Listing, merged};
+use crate::command::settings::merged;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
@@ -23,7 +23,7 @@ pub enum Quota {
     Inspect(KindArgs),
     /// List teams with their usage and limits
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Remove one or more quotas without removing their services
     #[command(visible_alias = "remove")]
     Rm {
@@ -85,7 +85,7 @@ impl Quota {
                 arguments.owner
             }
             Quota::Inspect(arguments) => return inspect::typed(arguments, Kind::Quota, context).await,
-            Quota::Ls(listing) => return list(client.call(ListQuotas {}).await?).print(&listing.shape()),
+            Quota::Ls(listing) => return list(client.call(ListQuotas {}).await?).print(&listing),
             Quota::Rm { owners } => return call_each(&owners, |owner| RemoveQuota { owner }, context).await,
         };
         table::line(&owner);

@@ -34,12 +34,8 @@ pub enum Resource {
         /// Filter output: label=KEY[=VALUE] or name=NAME
         #[arg(short, long, requires = "kind")]
         filter: Vec<String>,
-        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-        #[arg(long)]
-        format: Option<String>,
-        /// Only display names
-        #[arg(short, long)]
-        quiet: bool,
+        #[command(flatten)]
+        listing: ListOptions,
         /// Resource kind (e.g. quota)
         kind: Option<String>,
     },
@@ -123,12 +119,12 @@ impl Resource {
                 }
                 inspect::print(&found, &[], format.as_deref())
             }
-            Self::Ls { filter, format, quiet, kind } => {
+            Self::Ls { filter, listing, kind } => {
                 let rows = match kind {
                     Some(kind) => resource_rows(&context.client.resources(&kind, &filter).await?),
                     None => kind_rows(context.client.call(ListKinds {}).await?),
                 };
-                rows.print(&ListOptions { format: format.as_deref(), quiet })
+                rows.print(&listing)
             }
             Self::Rm { kind, names } => {
                 for name in &names {

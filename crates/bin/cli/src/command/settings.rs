@@ -1,30 +1,11 @@
 //! Helpers for quotas, QoS classes and maintenance windows. Each of these objects consists of a name and a
 //! map of settings.
 
-use crate::table::ListOptions;
 use clap::Args;
 use gantry_endpoints::resources::NamedSettings;
 use gantry_resources::Settings;
 use serde::Serialize;
 use serde_json::{Value, json};
-
-/// Flags shared by `ls` commands.
-#[derive(Debug, Args)]
-pub struct Listing {
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display names
-    #[arg(short, long)]
-    quiet: bool,
-}
-
-impl Listing {
-    /// Returns the output options selected by the flags.
-    pub fn shape(&self) -> ListOptions<'_> {
-        ListOptions { format: self.format.as_deref(), quiet: self.quiet }
-    }
-}
 
 /// Flags of the `ls` commands of nodes, services, secrets and configs.
 #[derive(Debug, Args)]

@@ -85,7 +85,7 @@ pub async fn print(view: &View, mut filters: Vec<String>, context: &Context) -> 
     let whole = view.listing.no_trunc || (view.listing.quiet && format.is_none());
     let uses = if view.listing.quiet { HashMap::new() } else { qos_class_uses(&tasks, context).await };
     list(&tasks, &names, &uses, whole, Timestamp::now())
-        .print(&ListOptions { format: format.as_deref(), quiet: view.listing.quiet })
+        .print(&ListOptions { format, quiet: view.listing.quiet })
 }
 
 /// Returns the QoS usage of each task that has a QoS class, keyed by task ID. Nodes sample the usage for one

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{List, ListOptions};
+use crate::table::List;
 use crate::units;
 use clap::Args;
 use gantry_endpoints::monitoring::{GetTimeline, Timeline};
@@ -44,7 +44,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if omitted > 0 {
         eprintln!("{omitted} earlier events are not shown. Use --tail, --since or --until to see them.");
     }
-    rows(events).print(&ListOptions { format: format.as_deref(), quiet: false })
+    rows(events).print_as(format.as_deref())
 }
 
 fn rows(events: Vec<Event>) -> List {

@@ -36,14 +36,7 @@ pub struct Arguments {
 enum Action {
     /// List silences
     #[command(visible_alias = "list")]
-    Ls {
-        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-        #[arg(long)]
-        format: Option<String>,
-        /// Only display IDs
-        #[arg(short, long)]
-        quiet: bool,
-    },
+    Ls(ListOptions),
     /// Remove one or more silences
     #[command(visible_aliases = ["remove", "expire"])]
     Rm {
@@ -56,9 +49,7 @@ enum Action {
 /// Runs the command.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     match arguments.action {
-        Some(Action::Ls { format, quiet }) => {
-            list(context).await?.print(&ListOptions { format: format.as_deref(), quiet })
-        }
+        Some(Action::Ls(listing)) => list(context).await?.print(&listing),
         Some(Action::Rm { ids }) => {
             resource::Resource::Rm { kind: Silence::KIND.to_owned(), names: ids }.run(context).await
         }

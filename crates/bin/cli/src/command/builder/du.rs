@@ -3,7 +3,7 @@
 use crate::command::system::df;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, ListOptions};
+use crate::table;
 use crate::units;
 use clap::Args;
 use gantry_api::system::BuildCacheRecord;
@@ -20,7 +20,7 @@ pub struct Arguments {
 /// Prints the build cache records and their disk usage.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let usage = context.client.call(GetDiskUsage { kinds: vec!["build-cache".into()] }).await?;
-    df::build_cache(&usage).print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
+    df::build_cache(&usage).print_as(arguments.format.as_deref())?;
     if arguments.format.is_none() {
         table::out(&totals(&usage.build_cache.unwrap_or_default()));
     }

@@ -29,5 +29,5 @@ pub async fn run(arguments: FilteredListing, data: Data, context: &Context) -> R
             ("Labels", table::labels(&item.spec.labels)),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format, quiet: arguments.quiet })
 }

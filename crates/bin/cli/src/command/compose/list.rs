@@ -16,15 +16,11 @@ use std::collections::BTreeMap;
 /// Arguments of `gantry compose ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
     /// Filter by name substring (name=TEXT)
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Only display names
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    listing: ListOptions,
     /// Include stopped applications in JSON output. The other formats always include them
     #[arg(short, long)]
     all: bool,
@@ -58,7 +54,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     ];
     let mut list = List::new(&columns, "Name");
     applications.retain(|name, _| parts.is_empty() || parts.iter().any(|part| name.contains(part)));
-    if arguments.format.as_deref() == Some("json") && !arguments.quiet {
+    if arguments.listing.format.as_deref() == Some("json") && !arguments.listing.quiet {
         return print_json(&applications, arguments.all, context).await;
     }
     for (name, services) in applications {
@@ -69,7 +65,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("ConfigFiles", config_files(&services).to_owned()),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&arguments.listing)
 }
 
 fn config_files<'a>(services: &[&'a Service]) -> &'a str {

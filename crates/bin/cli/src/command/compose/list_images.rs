@@ -18,12 +18,8 @@ use std::collections::BTreeSet;
 /// Arguments of `gantry compose images`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display IDs
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    listing: ListOptions,
     /// Services to list images for [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -44,13 +40,13 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
             images.push(summary(container, image));
         }
     }
-    if arguments.quiet {
+    if arguments.listing.quiet {
         let ids: BTreeSet<&str> = images.iter().map(|it| it.id.trim_start_matches("sha256:")).collect();
         ids.into_iter().for_each(table::line);
-    } else if arguments.format.as_deref() == Some("json") {
+    } else if arguments.listing.format.as_deref() == Some("json") {
         table::line(&json!(images).to_string());
     } else {
-        list(&images).print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
+        list(&images).print_as(arguments.listing.format.as_deref())?;
     }
     Ok(())
 }

@@ -66,7 +66,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         let bad = || Error::invalid(format!("--filter {filter:?}: expected status=STATE"));
         states.insert(filter.strip_prefix("status=").ok_or_else(bad)?);
     }
-    let options = ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet };
+    let options = ListOptions { format: arguments.format.clone(), quiet: arguments.quiet };
     // A node that has never run an application cannot list tasks.
     if chosen.is_empty() {
         return if arguments.only_services {

@@ -74,7 +74,7 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
             ("Reason", reason),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format, quiet: arguments.quiet })
 }
 
 /// Arguments of `gantry rollback`.

@@ -3,7 +3,7 @@
 use super::Files;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{List, ListOptions};
+use crate::table::List;
 use crate::units;
 use clap::Args;
 use gantry_deploy::{project, releases};
@@ -86,5 +86,5 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         }
         _ => {}
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false })
+    list.print_as(arguments.format.as_deref())
 }

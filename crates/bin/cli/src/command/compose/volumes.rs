@@ -5,18 +5,15 @@ use super::{Files, project};
 use crate::command::volume::list;
 use crate::context::Context;
 use crate::error::Result;
+use crate::table::ListOptions;
 use clap::Args;
 use gantry_compose::application::LABEL_PROJECT;
 
 /// Arguments of `gantry compose volumes`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display volume names
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    listing: ListOptions,
     /// Services to list volumes for [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -42,5 +39,5 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         };
         volumes.retain(|volume| sources.iter().any(|source| is(&volume.name, source)));
     }
-    list::print(volumes, arguments.format.as_deref(), arguments.quiet, context)
+    list::print(volumes, arguments.listing, context)
 }

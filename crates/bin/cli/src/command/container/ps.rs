@@ -41,7 +41,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         .call(ListContainers { all: arguments.all || last.is_some(), size, limit: last, filters })
         .await?;
     list(&containers, &arguments, size, Timestamp::now())
-        .print(&ListOptions { format: format.as_deref(), quiet: arguments.listing.quiet })
+        .print(&ListOptions { format, quiet: arguments.listing.quiet })
 }
 
 fn list(containers: &[ContainerSummary], arguments: &Arguments, size: bool, now: Timestamp) -> List {

@@ -72,8 +72,7 @@ pub async fn show(
         for (client, name) in &containers {
             samples.push(sample(client, name).await?);
         }
-        return list(samples.iter(), view.no_trunc)
-            .print(&ListOptions { format: format.as_deref(), quiet: false });
+        return list(samples.iter(), view.no_trunc).print_as(format.as_deref());
     }
     let latest: LatestSamples = Arc::default();
     let mut followers = tokio::task::JoinSet::new();
@@ -85,7 +84,7 @@ pub async fn show(
         tick.tick().await;
         let samples = latest.lock().clone();
         let text = list(samples.values(), view.no_trunc)
-            .render(&ListOptions { format: format.as_deref(), quiet: false })?;
+            .render(&ListOptions { format: format.clone(), quiet: false })?;
         // Redraw from the top, clearing to the end of each line and then to the end of the screen.
         let frame = text.replace('\n', "\x1b[K\n");
         let clear = crate::terminal::stdout_is_terminal();

@@ -9,17 +9,6 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Arguments of `ls`.
-#[derive(Debug, Args)]
-pub struct Arguments {
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only show context names
-    #[arg(short, long)]
-    quiet: bool,
-}
-
 /// Arguments of `inspect`.
 #[derive(Debug, Args)]
 pub struct Inspect {
@@ -32,7 +21,7 @@ pub struct Inspect {
 }
 
 /// Lists the contexts. The current context is always listed, even if it is missing from the store.
-pub fn run(arguments: &Arguments, choice: &EndpointOptions) -> Result<()> {
+pub fn run(listing: &ListOptions, choice: &EndpointOptions) -> Result<()> {
     let about_default = "Current DOCKER_HOST based configuration".to_owned();
     let mut all =
         BTreeMap::from([(DEFAULT.to_owned(), [about_default, choice.default_address(), String::new()])]);
@@ -65,7 +54,7 @@ pub fn run(arguments: &Arguments, choice: &EndpointOptions) -> Result<()> {
         ];
         list.push_object(fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect());
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(listing)
 }
 
 /// Prints each context with its TLS file names and storage paths.

@@ -2,7 +2,6 @@
 
 use super::warn;
 use crate::client::parse_filters;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List, ListOptions};
@@ -21,7 +20,7 @@ pub struct Arguments {
     #[arg(short, long)]
     filter: Vec<String>,
     #[command(flatten)]
-    listing: Listing,
+    listing: ListOptions,
 }
 
 /// Arguments of `ps`.
@@ -62,7 +61,7 @@ pub async fn faults(arguments: Arguments, context: &Context) -> Result<()> {
             ("Name", spec.name),
         ]);
     }
-    list.print(&arguments.listing.shape())
+    list.print(&arguments.listing)
 }
 
 /// Lists injections.
@@ -92,7 +91,7 @@ pub async fn injections(arguments: Injections, context: &Context) -> Result<()> 
             ("End", end),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format, quiet: arguments.quiet })
 }
 
 /// Describes a fault's effect.

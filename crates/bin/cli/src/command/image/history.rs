@@ -55,5 +55,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("Tags", layer.tags.unwrap_or_default().join(",")),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format, quiet: arguments.quiet })
 }

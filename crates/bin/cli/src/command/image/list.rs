@@ -38,11 +38,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         ListImages { all: arguments.all, manifests: arguments.tree, filters: parse_filters(&filters)? };
     let images = context.client.call(request).await?;
     if arguments.tree {
-        return tree(&images, arguments.listing.no_trunc).print(&ListOptions { format: None, quiet: false });
+        return tree(&images, arguments.listing.no_trunc).print_as(None);
     }
     let format = context.format(arguments.listing.format.as_deref(), "imagesFormat")?;
-    list(&images, &arguments, Timestamp::now())
-        .print(&ListOptions { format: format.as_deref(), quiet: arguments.listing.quiet })
+    list(&images, &arguments, Timestamp::now()).print(&ListOptions { format, quiet: arguments.listing.quiet })
 }
 
 fn list(images: &[ImageSummary], arguments: &Arguments, now: Timestamp) -> List {

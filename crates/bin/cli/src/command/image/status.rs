@@ -1,9 +1,8 @@
 //! `gantry image status`
 
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::List;
+use crate::table::{List, ListOptions};
 use clap::Args;
 use gantry_deploy::project;
 use gantry_deploy::transfers::{progress, risk, short_name};
@@ -13,7 +12,7 @@ use gantry_endpoints::images::ListDistributedImages;
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
-    listing: Listing,
+    listing: ListOptions,
     /// Show only the images that this application runs now
     application: Option<String>,
 }
@@ -38,7 +37,7 @@ pub async fn run(Arguments { listing, application }: Arguments, context: &Contex
             ("Image", image.image),
         ]);
     }
-    list.print(&listing.shape())
+    list.print(&listing)
 }
 
 /// Joins the first few items, because a cluster may have thousands of nodes.

@@ -73,7 +73,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         };
         runs(&RUNS[1..], context.client.call(request).await?, zone)
     };
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format, quiet: arguments.quiet })
 }
 
 fn runs(columns: &[Column], runs: Vec<Run>, zone: &str) -> List {

@@ -18,12 +18,8 @@ pub struct Arguments {
     /// late)
     #[arg(short, long)]
     filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display IDs
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    listing: ListOptions,
 }
 
 /// Lists jobs.
@@ -50,7 +46,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("Trouble", problem(job)),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&arguments.listing)
 }
 
 /// Describes a job's triggers.

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{List, ListOptions};
+use crate::table::List;
 use crate::units;
 use clap::Args;
 use gantry_endpoints::jobs::{InspectJob, NextJobTimes, PreviewSchedule};
@@ -53,7 +53,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     for time in &times {
         list.push([("Local", time.local.clone()), ("At", time.at.to_string()), ("Note", time.note.clone())]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
+    list.print_as(arguments.format.as_deref())?;
     if times.len() < arguments.count {
         eprintln!("no {}runs are scheduled", if times.is_empty() { "" } else { "further " });
     }

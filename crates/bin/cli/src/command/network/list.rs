@@ -36,5 +36,5 @@ pub async fn run(arguments: TruncatedListing, context: &Context) -> Result<()> {
             ("CreatedAt", units::precise_stamp(&network.created)),
         ]);
     }
-    list.print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format, quiet: arguments.quiet })
 }

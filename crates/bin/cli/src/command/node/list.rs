@@ -14,7 +14,7 @@ pub async fn run(arguments: FilteredListing, context: &Context) -> Result<()> {
     let swarm = context.client.call(GetInfo {}).await?.swarm;
     let format = context.format(arguments.format.as_deref(), "nodesFormat")?;
     list(&nodes, &swarm.node_id, swarm.cluster.as_ref().map(|it| &it.tls_info))
-        .print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })?;
+        .print(&ListOptions { format: format.clone(), quiet: arguments.quiet })?;
     if format.is_none() && !arguments.quiet {
         for node in &nodes {
             if node.data_path_down {

@@ -2,10 +2,9 @@
 
 use crate::command::each::each;
 use crate::command::resource;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::{Args, Subcommand};
 use gantry_model::duration;
@@ -31,11 +30,11 @@ pub enum Pool {
     },
     /// List node pools
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// List the machines of node pools
     Ps {
         #[command(flatten)]
-        listing: Listing,
+        listing: ListOptions,
         /// Pool name (default: all pools)
         pool: Option<String>,
     },
@@ -138,8 +137,8 @@ impl Pool {
                 table::line(&settings.name);
                 Ok(())
             }
-            Self::Ls(listing) => pools(context).await?.print(&listing.shape()),
-            Self::Ps { listing, pool } => machines(pool.as_deref(), context).await?.print(&listing.shape()),
+            Self::Ls(listing) => pools(context).await?.print(&listing),
+            Self::Ps { listing, pool } => machines(pool.as_deref(), context).await?.print(&listing),
             Self::Rm { names } => {
                 each(&names, async |name| {
                     resource::remove::<NodePool>(name, context).await.map(|()| Some(name.to_owned()))

@@ -34,5 +34,5 @@ pub async fn run(arguments: TruncatedListing, context: &Context) -> Result<()> {
         ]);
     }
     let format = context.format(arguments.format.as_deref(), "pluginsFormat")?;
-    list.print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format, quiet: arguments.quiet })
 }

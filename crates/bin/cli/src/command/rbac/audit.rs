@@ -89,10 +89,10 @@ pub async fn run(mut arguments: Arguments, context: &Context) -> Result<()> {
         BTreeSet::new()
     };
     let lines = ask(since, until, arguments.tail).await?;
-    let shape = ListOptions { format: arguments.format.as_deref(), quiet: false };
+    let shape = ListOptions { format: arguments.format.clone(), quiet: false };
     list(&lines).print(&shape)?;
     seen.extend(lines.iter().map(key));
-    let has_head = shape.format.is_none_or(|format| format.starts_with("table"));
+    let has_head = shape.format.as_ref().is_none_or(|format| format.starts_with("table"));
     if !arguments.follow {
         return Ok(());
     }

@@ -2,10 +2,9 @@
 
 use super::{GRANTS_HELP, GrantChanges, Inspect, Names, changed, created, joined};
 use crate::command::each::call_each;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::List;
+use crate::table::{List, ListOptions};
 use clap::Subcommand;
 use gantry_endpoints::auth::{CreateGroup, InspectGroup, ListGroups, RemoveGroup, UpdateGroup};
 use gantry_rbac::Grant;
@@ -31,7 +30,7 @@ pub enum Groups {
     Inspect(Inspect),
     /// List groups
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Remove one or more groups without removing their users
     #[command(visible_alias = "remove")]
     Rm(Names),
@@ -61,7 +60,7 @@ impl Groups {
                 super::create(&group.name.clone(), CreateGroup { body: group }, context).await
             }
             Groups::Inspect(arguments) => arguments.run(|name| InspectGroup { name }, context).await,
-            Groups::Ls(listing) => list(&context.client.call(ListGroups {}).await?).print(&listing.shape()),
+            Groups::Ls(listing) => list(&context.client.call(ListGroups {}).await?).print(&listing),
             Groups::Rm(Names { names }) => call_each(&names, |name| RemoveGroup { name }, context).await,
             Groups::Update { name, grants, claim_add, claim_rm } => {
                 super::update(

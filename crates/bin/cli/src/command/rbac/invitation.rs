@@ -3,10 +3,9 @@
 use super::token::lifetime;
 use super::{GRANTS_HELP, created, joined, login};
 use crate::command::each::call_each;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use clap::Subcommand;
 use gantry_endpoints::auth::{AcceptInvitation, CreateInvitation, ListInvitations, RemoveInvitation};
 use gantry_rbac::Grant;
@@ -46,7 +45,7 @@ pub enum Invitations {
     },
     /// List the open invitations
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Revoke one or more invitations
     #[command(visible_alias = "remove")]
     Rm {
@@ -98,7 +97,7 @@ impl Invitations {
                         ("Expires", format!("{:.0}", shown.record.expires_at)),
                     ]);
                 }
-                list.print(&listing.shape())
+                list.print(&listing)
             }
             Self::Rm { ids } => call_each(&ids, |name| RemoveInvitation { name }, context).await,
         }

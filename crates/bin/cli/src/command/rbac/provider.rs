@@ -3,10 +3,9 @@
 use super::{Inspect, Names, created, joined};
 use crate::command::each::call_each;
 use crate::command::prompt;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::List;
+use crate::table::{List, ListOptions};
 use clap::{Args, Subcommand};
 use gantry_endpoints::auth::{
     CreateProvider, InspectProvider, ListProviders, RemoveProvider, UpdateProvider,
@@ -43,7 +42,7 @@ pub enum Providers {
     Inspect(Inspect),
     /// List providers
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Remove one or more providers, including their users and those users' tokens
     #[command(visible_alias = "remove")]
     Rm(Names),
@@ -123,9 +122,7 @@ impl Providers {
                 super::create(&provider.name.clone(), CreateProvider { body: provider }, context).await
             }
             Providers::Inspect(arguments) => arguments.run(|name| InspectProvider { name }, context).await,
-            Providers::Ls(listing) => {
-                list(&context.client.call(ListProviders {}).await?).print(&listing.shape())
-            }
+            Providers::Ls(listing) => list(&context.client.call(ListProviders {}).await?).print(&listing),
             Providers::Rm(Names { names }) => {
                 call_each(&names, |name| RemoveProvider { name }, context).await
             }

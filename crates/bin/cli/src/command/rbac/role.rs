@@ -2,10 +2,9 @@
 
 use super::{GRANTS_HELP, GrantChanges, Inspect, Names, created, joined};
 use crate::command::each::call_each;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use clap::Subcommand;
 use gantry_endpoints::auth::{CreateRole, InspectRole, ListRoles, RemoveRole, UpdateRole};
 use gantry_rbac::api::RecordView;
@@ -31,7 +30,7 @@ pub enum Roles {
     Inspect(Inspect),
     /// List roles
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Remove one or more unused roles
     #[command(visible_alias = "remove")]
     Rm(Names),
@@ -60,7 +59,7 @@ impl Roles {
                 super::create(&role.name.clone(), CreateRole { body: role }, context).await
             }
             Roles::Inspect(arguments) => arguments.run(|name| InspectRole { name }, context).await,
-            Roles::Ls(listing) => list(&context.client.call(ListRoles {}).await?).print(&listing.shape()),
+            Roles::Ls(listing) => list(&context.client.call(ListRoles {}).await?).print(&listing),
             Roles::Rm(Names { names }) => call_each(&names, |name| RemoveRole { name }, context).await,
             Roles::Table => {
                 table::out(&role::table());

@@ -2,10 +2,9 @@
 
 use super::{GRANTS_HELP, Inspect, Names, changed, created, joined};
 use crate::command::each::call_each;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use clap::Subcommand;
 use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::auth::{CreateSocket, InspectSocket, ListSockets, RemoveSocket, UpdateSocket};
@@ -31,7 +30,7 @@ pub enum Sockets {
     Inspect(Inspect),
     /// List sockets
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Remove one or more sockets and disconnect their clients
     #[command(visible_alias = "remove")]
     Rm(Names),
@@ -57,7 +56,7 @@ impl Sockets {
                 create(Socket { name: name.unwrap_or_default(), only, ..Socket::default() }, context).await
             }
             Sockets::Inspect(arguments) => arguments.run(|name| InspectSocket { name }, context).await,
-            Sockets::Ls(listing) => list(&context.client.call(ListSockets {}).await?).print(&listing.shape()),
+            Sockets::Ls(listing) => list(&context.client.call(ListSockets {}).await?).print(&listing),
             Sockets::Rm(Names { names }) => call_each(&names, |name| RemoveSocket { name }, context).await,
             Sockets::Update { name, only_add, only_rm } => {
                 super::update(

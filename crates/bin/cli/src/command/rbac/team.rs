@@ -2,10 +2,9 @@
 
 use super::{Inspect, Names, changed, created, joined};
 use crate::command::each::call_each;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::List;
+use crate::table::{List, ListOptions};
 use clap::Subcommand;
 use gantry_endpoints::applications::TransferApplication;
 use gantry_endpoints::auth::{CreateTeam, InspectTeam, ListTeams, RemoveTeam, UpdateTeam};
@@ -34,7 +33,7 @@ pub enum Teams {
     Inspect(Inspect),
     /// List teams
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Remove one or more teams that own nothing
     #[command(visible_alias = "remove")]
     Rm(Names),
@@ -75,7 +74,7 @@ impl Teams {
                 .await
             }
             Self::Inspect(arguments) => arguments.run(|name| InspectTeam { name }, context).await,
-            Self::Ls(listing) => list(&context.client.call(ListTeams {}).await?).print(&listing.shape()),
+            Self::Ls(listing) => list(&context.client.call(ListTeams {}).await?).print(&listing),
             Self::Rm(Names { names }) => call_each(&names, |name| RemoveTeam { name }, context).await,
             Self::Transfer { application, team } => {
                 call_each(&[application], |name| TransferApplication { name, team: team.clone() }, context)

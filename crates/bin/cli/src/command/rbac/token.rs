@@ -2,10 +2,9 @@
 
 use super::{GRANTS_HELP, created, joined};
 use crate::command::each::call_each;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Subcommand;
 use gantry_endpoints::auth::{CreateToken, ListTokens, RemoveToken};
@@ -41,7 +40,7 @@ pub enum Tokens {
         user: Option<String>,
         /// Output options
         #[command(flatten)]
-        listing: Listing,
+        listing: ListOptions,
     },
     /// Revoke one or more tokens or sessions, even if they are in use
     #[command(visible_aliases = ["remove", "revoke"])]
@@ -80,7 +79,7 @@ impl Tokens {
                 table::line(&issued.token);
                 Ok(())
             }
-            Tokens::Ls { user, listing } => list(of_user(user, context).await?).print(&listing.shape()),
+            Tokens::Ls { user, listing } => list(of_user(user, context).await?).print(&listing),
             Tokens::Rm { user: Some(user), .. } => {
                 let ids: Vec<String> = of_user(Some(user.clone()), context)
                     .await?

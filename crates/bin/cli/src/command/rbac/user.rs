@@ -5,10 +5,9 @@ use super::login::new_password;
 use super::totp::Totp;
 use super::{GRANTS_HELP, GrantChanges, Inspect, Names, changed, created, joined, login};
 use crate::command::each::call_each;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
 use gantry_endpoints::auth::{
     CreateUser, GetIdentity, InspectUser, ListUsers, RemoveUser, ReviewAccess, SetPassword, UpdateUser,
@@ -30,7 +29,7 @@ pub enum Users {
     Invitation(Invitations),
     /// List users
     #[command(visible_alias = "list")]
-    Ls(Listing),
+    Ls(ListOptions),
     /// Set a user's password and revoke their sessions
     #[command(visible_alias = "password")]
     Passwd(Passwd),
@@ -113,7 +112,7 @@ impl Users {
         match self {
             Users::Create(arguments) => arguments.run(context).await,
             Users::Inspect(arguments) => arguments.run(|name| InspectUser { name }, context).await,
-            Users::Ls(listing) => list(&context.client.call(ListUsers {}).await?).print(&listing.shape()),
+            Users::Ls(listing) => list(&context.client.call(ListUsers {}).await?).print(&listing),
             Users::Invitation(command) => command.run(context).await,
             Users::Totp(command) => command.run(context).await,
             Users::Passwd(arguments) => arguments.run(context).await,

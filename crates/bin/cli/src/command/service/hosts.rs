@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{List, ListOptions};
+use crate::table::List;
 use clap::Args;
 use gantry_endpoints::applications::ListRoutes;
 use jiff::Timestamp;
@@ -41,5 +41,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("Trouble", row.trouble),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false })
+    list.print_as(arguments.format.as_deref())
 }

@@ -39,7 +39,7 @@ pub async fn run(arguments: FilteredListing, context: &Context) -> Result<()> {
             ("Ports", ports(&service.endpoint.ports)),
         ]);
     }
-    list.print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format, quiet: arguments.quiet })
 }
 
 /// Returns the display name of a service's mode.

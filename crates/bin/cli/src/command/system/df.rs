@@ -3,7 +3,7 @@
 use super::gc;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List, ListOptions};
+use crate::table::{self, List};
 use crate::units;
 use clap::Args;
 use gantry_api::system::DiskUsage;
@@ -26,16 +26,16 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let usage = context.client.call(GetDiskUsage::default()).await?;
     if !arguments.verbose || arguments.format.is_some() {
-        summary(&usage).print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
+        summary(&usage).print_as(arguments.format.as_deref())?;
     } else {
         table::out("Images space usage:\n\n");
-        images(&usage).print(&ListOptions::default())?;
+        images(&usage).print_as(None)?;
         table::out("\nContainers space usage:\n\n");
-        containers(&usage).print(&ListOptions::default())?;
+        containers(&usage).print_as(None)?;
         table::out("\nLocal Volumes space usage:\n\n");
-        volumes(&usage).print(&ListOptions::default())?;
+        volumes(&usage).print_as(None)?;
         table::out("\nBuild cache usage:\n\n");
-        build_cache(&usage).print(&ListOptions::default())?;
+        build_cache(&usage).print_as(None)?;
     }
     if arguments.format.is_none() { print_gc_plan(context).await } else { Ok(()) }
 }
@@ -48,7 +48,7 @@ async fn print_gc_plan(context: &Context) -> Result<()> {
     let summary = gc::summary(&report);
     if !summary.is_empty() {
         table::line("");
-        summary.print(&ListOptions::default())?;
+        summary.print_as(None)?;
     }
     Ok(())
 }
@@ -217,6 +217,7 @@ pub fn build_cache(usage: &DiskUsage) -> List {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::table::ListOptions;
     use serde_json::json;
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List, ListOptions};
+use crate::table::{self, List};
 use crate::units;
 use clap::Args;
 use gantry_endpoints::node::{GcDecision, GcEntry, GcReport, PreviewGc, RunGc};
@@ -36,10 +36,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         report.entries.iter().filter(|entry| arguments.explain || entry.decision == GcDecision::Remove);
     let list = each(shown, if is_forecast { "remove" } else { "removed" });
     if arguments.format.is_some() {
-        return list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false });
+        return list.print_as(arguments.format.as_deref());
     }
     if !list.is_empty() {
-        list.print(&ListOptions::default())?;
+        list.print_as(None)?;
         table::line("");
     }
     let verb = if is_forecast { "Would reclaim" } else { "Reclaimed" };
@@ -143,6 +143,7 @@ pub fn disk(report: &GcReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::table::ListOptions;
 
     #[test]
     fn the_summary_has_a_line_for_each_reason() {
@@ -161,8 +162,10 @@ mod tests {
             entry(GcDecision::Keep, "b", 3),
             entry(GcDecision::Removable, "c", 1),
         ];
-        let shape =
-            ListOptions { format: Some("{{.Decision}} {{.Count}} {{.Size}} {{.Reason}}"), quiet: false };
+        let shape = ListOptions {
+            format: Some("{{.Decision}} {{.Count}} {{.Size}} {{.Reason}}".into()),
+            quiet: false,
+        };
         let report = GcReport { enabled: true, disk_size: 0, disk_used: 0, high: 0, low: 0, entries };
         let text = summary(&report).render(&shape).unwrap();
         assert_eq!(text, "reclaimable 1 1B c\nkeep 2 5B b\nkeep 1 1B a\n");

@@ -30,22 +30,17 @@ pub struct Arguments {
     /// Provide filter values (e.g. "dangling=true")
     #[arg(short, long)]
     filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display volume names
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    listing: ListOptions,
 }
 
 /// Lists volumes.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.cluster {
-        let options = ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet };
-        return bound_volumes(&arguments.filter, context).await?.print(&options);
+        return bound_volumes(&arguments.filter, context).await?.print(&arguments.listing);
     }
     let volumes = read(&arguments.filter, context).await?;
-    print(volumes, arguments.format.as_deref(), arguments.quiet, context)
+    print(volumes, arguments.listing, context)
 }
 
 async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
@@ -152,13 +147,8 @@ pub async fn read(filters: &[String], context: &Context) -> Result<Vec<VolumeInf
 }
 
 /// Prints volumes.
-pub fn print(
-    mut volumes: Vec<VolumeInfo>,
-    format: Option<&str>,
-    quiet: bool,
-    context: &Context,
-) -> Result<()> {
-    let format = context.format(format, "volumesFormat")?;
+pub fn print(mut volumes: Vec<VolumeInfo>, mut listing: ListOptions, context: &Context) -> Result<()> {
+    listing.format = context.format(listing.format.as_deref(), "volumesFormat")?;
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
     let mut list = List::new(&[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], "Name").with_fields(&[
         ("SCOPE", "Scope"),
@@ -185,5 +175,5 @@ pub fn print(
             ("Status", status),
         ]);
     }
-    list.print(&ListOptions { format: format.as_deref(), quiet })
+    list.print(&listing)
 }

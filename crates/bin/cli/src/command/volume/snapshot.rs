@@ -1,9 +1,8 @@
 //! `gantry volume snapshot …`, `gantry volume clone` and `gantry volume resize`
 
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::{Args, Subcommand};
 use gantry_endpoints::node::{
@@ -25,7 +24,7 @@ pub enum Snapshot {
     #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
-        listing: Listing,
+        listing: ListOptions,
         /// Volume name
         volume: String,
     },
@@ -79,9 +78,7 @@ impl Snapshot {
             Self::Create { snapshot, .. } => {
                 table::line(&client.call(CreateSnapshot { name, snapshot }).await?.name)
             }
-            Self::Ls { listing, .. } => {
-                list(client.call(ListSnapshots { name }).await?).print(&listing.shape())?
-            }
+            Self::Ls { listing, .. } => list(client.call(ListSnapshots { name }).await?).print(&listing)?,
             Self::Restore { snapshot, .. } => {
                 let kept = client.call(RestoreSnapshot { name, snapshot: snapshot.clone() }).await?.name;
                 table::line(&format!("Restored {snapshot}. The previous files are in the snapshot {kept}"));

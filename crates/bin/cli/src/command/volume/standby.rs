@@ -2,10 +2,9 @@
 
 use super::mv::hostname;
 use crate::command::prompt;
-use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::{Args, Subcommand};
 use gantry_endpoints::docker::InspectVolume;
@@ -38,7 +37,7 @@ pub enum Standby {
     #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
-        listing: Listing,
+        listing: ListOptions,
     },
     /// Stop copying a volume, and delete its standby copy
     #[command(visible_alias = "remove")]
@@ -75,7 +74,7 @@ impl Standby {
                 context.client.call(PutResource { kind, name: volume.clone(), dry_run: false, body }).await?;
                 table::line(&volume);
             }
-            Self::Ls { listing } => list(context).await?.print(&listing.shape())?,
+            Self::Ls { listing } => list(context).await?.print(&listing)?,
             Self::Rm { volume } => {
                 context.client.call(RemoveResource { kind, name: volume.clone() }).await?;
                 table::line(&volume);
