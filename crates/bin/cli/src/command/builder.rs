@@ -21,7 +21,7 @@ impl Builder {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             Builder::Du(arguments) => du::run(arguments, context).await,
-            Builder::Prune(arguments) => prune::run(arguments, prune::PruneTarget::BuildCache, context).await,
+            Builder::Prune(arguments) => prune::builder(arguments, context).await,
         }
     }
 }

@@ -62,9 +62,7 @@ impl Container {
                 inspect::typed(arguments, inspect::Kind::Container, context).await
             }
             Container::Ls(arguments) => ps::run(arguments, context).await,
-            Container::Prune(arguments) => {
-                prune::run(arguments, prune::PruneTarget::Containers, context).await
-            }
+            Container::Prune(arguments) => prune::containers(arguments, context).await,
             Container::Rm(arguments) => rm::run(arguments, context).await,
             Container::Run(arguments) => run::run(arguments, context).await,
         }

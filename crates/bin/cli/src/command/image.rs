@@ -70,7 +70,7 @@ impl Image {
             Image::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Image, context).await,
             Image::Load(arguments) => load::run(arguments, context).await,
             Image::Ls(arguments) => list::run(arguments, context).await,
-            Image::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Images, context).await,
+            Image::Prune(arguments) => prune::images(arguments, context).await,
             Image::Pull(arguments) => pull::run(arguments, context).await,
             Image::Push(arguments) => push::run(arguments, context).await,
             Image::Rm(arguments) => rm::run(arguments, context).await,

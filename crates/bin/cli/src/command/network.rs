@@ -61,7 +61,7 @@ impl Network {
             }
             Network::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Network, context).await,
             Network::Ls(arguments) => list::run(arguments, context).await,
-            Network::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Networks, context).await,
+            Network::Prune(arguments) => prune::networks(arguments, context).await,
             Network::Rm { force, networks } => {
                 let remove =
                     async |name: &str| match context.client.call(RemoveNetwork { id: name.into() }).await {

@@ -7,6 +7,7 @@ use crate::error::{Error, Result};
 use crate::table;
 use crate::units;
 use clap::Args;
+use gantry_api::filters::Filters;
 use gantry_api::image::ImageDeleted;
 use gantry_endpoints::docker::{PruneBuildCache, PruneContainers, PruneImages, PruneNetworks, PruneVolumes};
 
@@ -70,129 +71,87 @@ struct CacheLimits {
     min_free_space: Option<String>,
 }
 
-/// The combined options of all `prune` commands.
-#[derive(Debug)]
-pub struct Request {
-    all: bool,
-    volumes: bool,
-    room: CacheLimits,
-    common: Common,
-}
-
-impl From<Common> for Request {
-    fn from(common: Common) -> Self {
-        Self { all: false, volumes: false, room: CacheLimits::default(), common }
-    }
-}
-
-impl From<WithAll> for Request {
-    fn from(WithAll { all, common }: WithAll) -> Self {
-        Self { all, volumes: false, room: CacheLimits::default(), common }
-    }
-}
-
-impl From<WithVolumes> for Request {
-    fn from(WithVolumes { all, volumes, common }: WithVolumes) -> Self {
-        Self { all, volumes, room: CacheLimits::default(), common }
-    }
-}
-
-impl From<WithStorage> for Request {
-    fn from(WithStorage { all, room, common }: WithStorage) -> Self {
-        Self { all, volumes: false, room, common }
-    }
-}
-
-/// The kind of object to prune.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PruneTarget {
-    /// Stopped containers.
+/// A kind of object to prune. `all` is the value of `--all`.
+enum Step {
     Containers,
-    /// Unused images.
-    Images,
-    /// Unused networks.
     Networks,
-    /// Unused volumes.
-    Volumes,
-    /// Cached build step results.
-    BuildCache,
-    /// Containers, images, networks and the build cache. Volumes are included only with `--volumes`.
-    System,
+    Volumes { all: bool },
+    Images { all: bool },
+    BuildCache { all: bool, room: CacheLimits },
 }
 
-fn warning(what: PruneTarget, request: &Request) -> String {
-    let text = match (what, request.all) {
-        (PruneTarget::Containers, _) => "WARNING! This will remove all stopped containers.",
-        (PruneTarget::Images, false) => "WARNING! This will remove all dangling images.",
-        (PruneTarget::Images, true) => {
-            "WARNING! This will remove all images without at least one container associated to them."
-        }
-        (PruneTarget::Networks, _) => {
-            "WARNING! This will remove all custom networks not used by at least one container."
-        }
-        (PruneTarget::Volumes, false) => {
-            "WARNING! This will remove anonymous local volumes not used by at least one container."
-        }
-        (PruneTarget::Volumes, true) => {
-            "WARNING! This will remove all local volumes not used by at least one container."
-        }
-        (PruneTarget::BuildCache, false) => "WARNING! This will remove all dangling build cache.",
-        (PruneTarget::BuildCache, true) => "WARNING! This will remove all build cache.",
-        (PruneTarget::System, _) => {
-            let volumes = if request.volumes {
-                "\n  - all anonymous volumes not used by at least one container"
-            } else {
-                ""
-            };
-            let images = if request.all {
-                "all images without at least one container associated to them"
-            } else {
-                "all dangling images"
-            };
-            let cache = if request.all { "all build cache" } else { "unused build cache" };
-            return format!(
-                "WARNING! This will remove:\n  - all stopped containers\n  - all networks not used by at least one container{volumes}\n  - {images}\n  - {cache}\n\nAre you sure you want to continue?"
-            );
-        }
-    };
-    format!("{text}\nAre you sure you want to continue?")
+/// Removes stopped containers.
+pub async fn containers(common: Common, context: &Context) -> Result<()> {
+    run(common, " all stopped containers.", &[Step::Containers], context).await
 }
 
-/// Prompts for confirmation, prunes, and prints a report.
-pub async fn run(request: impl Into<Request>, what: PruneTarget, context: &Context) -> Result<()> {
-    let request = request.into();
-    let is_by_age = request.common.filter.iter().any(|filter| filter.starts_with("until="));
-    if is_by_age && (what == PruneTarget::Volumes || request.volumes) {
+/// Removes unused networks.
+pub async fn networks(common: Common, context: &Context) -> Result<()> {
+    run(common, " all custom networks not used by at least one container.", &[Step::Networks], context).await
+}
+
+/// Removes unused volumes.
+pub async fn volumes(WithAll { all, common }: WithAll, context: &Context) -> Result<()> {
+    let which = if all { "all" } else { "anonymous" };
+    let objects = format!(" {which} local volumes not used by at least one container.");
+    run(common, &objects, &[Step::Volumes { all }], context).await
+}
+
+/// Removes unused images.
+pub async fn images(WithAll { all, common }: WithAll, context: &Context) -> Result<()> {
+    run(common, &format!(" {}.", describe_images(all)), &[Step::Images { all }], context).await
+}
+
+/// Removes cached results of build steps.
+pub async fn builder(WithStorage { all, room, common }: WithStorage, context: &Context) -> Result<()> {
+    let objects = if all { " all build cache." } else { " all dangling build cache." };
+    run(common, objects, &[Step::BuildCache { all, room }], context).await
+}
+
+/// Removes containers, networks, images and the build cache. Volumes are included only with `--volumes`.
+pub async fn system(WithVolumes { all, volumes, common }: WithVolumes, context: &Context) -> Result<()> {
+    // Containers come first, because the objects that a container uses cannot be pruned.
+    let mut steps = vec![Step::Containers, Step::Networks];
+    let mut objects = vec!["all stopped containers", "all networks not used by at least one container"];
+    if volumes {
+        steps.push(Step::Volumes { all });
+        objects.push("all anonymous volumes not used by at least one container");
+    }
+    steps.push(Step::Images { all });
+    // The build cache has no labels, so it is skipped when filtering by label.
+    if !common.filter.iter().any(|filter| filter.starts_with("label")) {
+        steps.push(Step::BuildCache { all, room: CacheLimits::default() });
+    }
+    objects.extend([describe_images(all), if all { "all build cache" } else { "unused build cache" }]);
+    run(common, &format!(":\n  - {}\n", objects.join("\n  - ")), &steps, context).await
+}
+
+fn describe_images(all: bool) -> &'static str {
+    if all { "all images without at least one container associated to them" } else { "all dangling images" }
+}
+
+/// Prompts for confirmation, prunes, and prints a report. `objects` continues the text "This will remove".
+async fn run(common: Common, objects: &str, steps: &[Step], context: &Context) -> Result<()> {
+    let is_by_age = common.filter.iter().any(|filter| filter.starts_with("until="));
+    if is_by_age && steps.iter().any(|step| matches!(step, Step::Volumes { .. })) {
         return Err(Error::invalid(
             "the \"until\" filter is not supported for volumes. Use a label filter instead",
         ));
     }
-    if !request.common.force && !prompt::confirmed(&warning(what, &request))? {
+    let question = format!("WARNING! This will remove{objects}\nAre you sure you want to continue?");
+    if !common.force && !prompt::confirmed(&question)? {
         println!("Total reclaimed space: 0B");
         return Ok(());
     }
     let mut reclaimed = 0;
-    // The build cache has no labels, so `system prune` skips it when filtering by label.
-    let is_by_label = request.common.filter.iter().any(|filter| filter.starts_with("label"));
-    // Containers come first, because the objects that a container uses cannot be pruned.
-    let is_system = what == PruneTarget::System;
-    for (step, is_part_of_system) in [
-        (PruneTarget::Containers, true),
-        (PruneTarget::Networks, true),
-        (PruneTarget::Volumes, request.volumes),
-        (PruneTarget::Images, true),
-        (PruneTarget::BuildCache, !is_by_label),
-    ] {
-        if step != what && !(is_system && is_part_of_system) {
-            continue;
-        }
-        let (head, names, size) = prune(step, &request, &context.client).await?;
+    for step in steps {
+        let (head, names, size) = prune(step, parse_filters(&common.filter)?, &context.client).await?;
         reclaimed += size.cast_signed();
         if let Some(names) = names.filter(|names| !names.is_empty()) {
             table::out(&format!("{head}\n{}\n\n", names.join("\n")));
         }
     }
-    if what != PruneTarget::Networks {
+    if !matches!(steps, [Step::Networks]) {
         table::line(&format!("Total reclaimed space: {}", units::size4(reclaimed)));
     }
     Ok(())
@@ -200,28 +159,27 @@ pub async fn run(request: impl Into<Request>, what: PruneTarget, context: &Conte
 
 /// Removes unused objects of one kind. Returns the heading of its report, the objects and their size.
 async fn prune(
-    what: PruneTarget,
-    request: &Request,
+    step: &Step,
+    mut filters: Filters,
     client: &Client,
 ) -> Result<(&'static str, Option<Vec<String>>, u64)> {
-    let mut filters = parse_filters(&request.common.filter)?;
-    Ok(match what {
-        PruneTarget::Containers | PruneTarget::System => {
+    Ok(match step {
+        Step::Containers => {
             let pruned = client.call(PruneContainers { filters }).await?;
             ("Deleted Containers:", pruned.containers_deleted, pruned.space_reclaimed)
         }
-        PruneTarget::Networks => {
+        Step::Networks => {
             ("Deleted Networks:", client.call(PruneNetworks { filters }).await?.networks_deleted, 0)
         }
-        PruneTarget::Volumes => {
-            if request.all {
+        Step::Volumes { all } => {
+            if *all {
                 filters.add("all", "true");
             }
             let pruned = client.call(PruneVolumes { filters }).await?;
             ("Deleted Volumes:", pruned.volumes_deleted, pruned.space_reclaimed)
         }
-        PruneTarget::Images => {
-            filters.add("dangling", &(!request.all).to_string());
+        Step::Images { all } => {
+            filters.add("dangling", &(!*all).to_string());
             let pruned = client.call(PruneImages { filters }).await?;
             let line = |it: ImageDeleted| {
                 it.untagged.map_or_else(
@@ -235,18 +193,18 @@ async fn prune(
                 pruned.space_reclaimed,
             )
         }
-        PruneTarget::BuildCache => {
-            let pruned = client.call(build_cache(request)?).await?;
+        Step::BuildCache { all, room } => {
+            let pruned = client.call(build_cache(*all, room, filters)?).await?;
             ("Deleted build cache objects:", pruned.caches_deleted, pruned.space_reclaimed)
         }
     })
 }
 
-fn build_cache(Request { all, room, common, .. }: &Request) -> Result<PruneBuildCache> {
+fn build_cache(all: bool, room: &CacheLimits, filters: Filters) -> Result<PruneBuildCache> {
     let size = |text: &Option<String>| text.as_deref().map(units::parse_bytes).transpose();
     Ok(PruneBuildCache {
-        all: *all,
-        filters: parse_filters(&common.filter)?,
+        all,
+        filters,
         reserved_space: size(&room.reserved_space)?,
         max_used_space: size(&room.max_used_space)?,
         min_free_space: size(&room.min_free_space)?,
@@ -260,10 +218,9 @@ mod tests {
 
     #[test]
     fn the_build_cache_keeps_some_storage() {
-        let common = Common { filter: vec!["until=1h".into()], force: true };
+        let filters = parse_filters(&["until=1h".into()]).unwrap();
         let room = CacheLimits { reserved_space: Some("1k".into()), ..CacheLimits::default() };
-        let target =
-            build_cache(&WithStorage { all: true, room, common }.into()).unwrap().into_request().target();
+        let target = build_cache(true, &room, filters).unwrap().into_request().target();
         assert!(
             target.contains("all=1") && target.contains("keep-storage=1024") && target.contains("until"),
             "{target}"

@@ -41,7 +41,7 @@ impl System {
             System::Events(arguments) => events::run(arguments, context).await,
             System::Gc(arguments) => gc::run(arguments, context).await,
             System::Info(arguments) => info::run(arguments, context).await,
-            System::Prune(arguments) => prune::run(arguments, prune::PruneTarget::System, context).await,
+            System::Prune(arguments) => prune::system(arguments, context).await,
         }
     }
 }

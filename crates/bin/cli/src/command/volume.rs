@@ -72,7 +72,7 @@ impl Volume {
             Volume::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Volume, context).await,
             Volume::Ls(arguments) => list::run(arguments, context).await,
             Volume::Move(arguments) => mv::run(arguments, context).await,
-            Volume::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Volumes, context).await,
+            Volume::Prune(arguments) => prune::volumes(arguments, context).await,
             Volume::Rm { force, volumes } => {
                 call_each(&volumes, |name| RemoveVolume { name, force }, context).await
             }
