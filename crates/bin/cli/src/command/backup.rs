@@ -2,7 +2,7 @@
 
 mod recover;
 
-use super::{plan, prompt};
+use super::{plan, prompt, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
@@ -12,12 +12,10 @@ use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::plans::{
     ConfirmBackups, InitBackups, ListBackupCoverage, ListBackups, RestoreBackup, VerifyBackup,
 };
-use gantry_endpoints::resources::PutResource;
 use gantry_model::backup::{BackupCoverage, BackupView};
 use gantry_model::digest::Digest;
 use gantry_model::time::Time;
 use gantry_resources::backup_config::{BackupConfig, NAME, VARIABLES};
-use gantry_resources::{RawResource, Resource};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -288,9 +286,8 @@ async fn init(
         root: destination,
     };
     ensure_cluster(context).await?;
-    let body = RawResource::new(BackupConfig::KIND, &name, &config);
     context.client.call(InitBackups { body: config.clone() }).await?;
-    context.client.call(PutResource { kind: BackupConfig::KIND.into(), name, dry_run: false, body }).await?;
+    resource::put(&name, &config, context).await?;
     table::line(&config.root);
     Ok(())
 }

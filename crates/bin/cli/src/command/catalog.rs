@@ -1,5 +1,6 @@
 //! `gantry catalog …`: installs applications from templates (docs/guides/catalog.md).
 
+use super::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::syntax;
@@ -7,8 +8,6 @@ use crate::table::{self, List, ListOptions};
 use clap::Subcommand;
 use gantry_deploy::catalog::{Entry, Install, add, entries, find, install};
 use gantry_deploy::template::Kind;
-use gantry_endpoints::resources::{InspectResource, RemoveResource};
-use gantry_resources::Resource;
 use gantry_resources::catalog::Catalog as Stored;
 
 /// Subcommands of `gantry catalog`.
@@ -85,14 +84,13 @@ impl Catalog {
             }
             Self::Ls { listing, words } => list(&listing, &words, context).await,
             Self::Rm { name } => {
-                context.client.call(RemoveResource { kind: Stored::KIND.into(), name: name.clone() }).await?;
+                resource::remove::<Stored>(&name, context).await?;
                 table::line(&name);
                 Ok(())
             }
             Self::Show { file, template } => show(find(&template, context).await?, file),
             Self::Update { name } => {
-                let request = InspectResource { kind: Stored::KIND.into(), name: name.clone() };
-                let stored = context.client.call(request).await?;
+                let stored = resource::read::<Stored>(&name, context).await?;
                 add(name, stored.spec["Source"].as_str().unwrap_or_default(), context).await
             }
         }

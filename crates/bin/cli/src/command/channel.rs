@@ -8,7 +8,6 @@ use crate::units;
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::monitoring::TestChannel;
-use gantry_endpoints::resources::PutResource;
 use gantry_model::history::Severity;
 use gantry_model::team::{TEAM_LABEL, team_labels};
 use gantry_resources::channel::{Channel, ChannelStatus, ChannelType, Deployments};
@@ -142,7 +141,7 @@ impl Channels {
                 }
                 let mut body = RawResource::new(&kind, &name, &spec);
                 body.metadata.labels = owner.as_deref().map(team_labels).unwrap_or_default();
-                context.client.call(PutResource { kind, name: name.clone(), dry_run: false, body }).await?;
+                context.client.call(resource::put_request(body, false)).await?;
                 table::line(&name);
                 eprintln!("To check that it works, run `gantry channel test {name}`.");
                 Ok(())

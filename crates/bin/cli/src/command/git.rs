@@ -9,7 +9,6 @@ use crate::{syntax, units};
 use clap::{Args, Subcommand};
 use gantry_compose::Variables;
 use gantry_deploy::project::ensure_cluster;
-use gantry_endpoints::resources::{InspectResource, RemoveResource};
 use gantry_model::operation_status::{OperationState, OperationType};
 use gantry_resources::git_repository::{
     Environment, EnvironmentState, GitLog, GitRepository, GitStatus, PreviewData,
@@ -338,10 +337,6 @@ impl Git {
     }
 }
 
-async fn inspect(name: &str, context: &Context) -> Result<RawResource> {
-    context.client.call(InspectResource { kind: GitRepository::KIND.into(), name: name.into() }).await
-}
-
 fn status(stored: &RawResource) -> GitStatus {
     from_value(&stored.status).unwrap_or_default()
 }
@@ -377,7 +372,7 @@ async fn update(
     detach: bool,
     context: &Context,
 ) -> Result<()> {
-    let earlier = status(&inspect(name, context).await?).deployments;
+    let earlier = status(&resource::read::<GitRepository>(name, context).await?).deployments;
     resource::update(name, |mut spec| change(&mut spec).map(|()| spec), context).await?;
     if detach { Ok(()) } else { wait(name, earlier, context).await }
 }
@@ -387,7 +382,7 @@ async fn update(
 async fn wait(name: &str, earlier: u64, context: &Context) -> Result<()> {
     eprintln!("Waiting for the deployment of {name}. It continues if you press Ctrl-C.");
     let last = operation::wait_while_running(OperationType::GitDeployment, name, context).await?;
-    let all = status(&inspect(name, context).await?).environments;
+    let all = status(&resource::read::<GitRepository>(name, context).await?).environments;
     let production = all.into_iter().find(|it| it.application == name).unwrap_or_default();
     let log = match production.history.last().filter(|it| it.number > earlier) {
         Some(deployment) => log(name, deployment.number, context).await?,
@@ -420,8 +415,9 @@ async fn wait(name: &str, earlier: u64, context: &Context) -> Result<()> {
 
 /// Removes a repository, and waits until its previews are gone.
 async fn remove(name: String, context: &Context) -> Result<()> {
-    let (earlier, start) = (status(&inspect(&name, context).await?).error, Instant::now());
-    context.client.call(RemoveResource { kind: GitRepository::KIND.into(), name: name.clone() }).await?;
+    let earlier = status(&resource::read::<GitRepository>(&name, context).await?).error;
+    let start = Instant::now();
+    resource::remove::<GitRepository>(&name, context).await?;
     let is_new =
         |error: &String| !error.is_empty() && (*error != earlier || start.elapsed() > STALE_ERROR_TIMEOUT);
     match resource::watch::<GitRepository>(&name, context)

@@ -4,13 +4,13 @@ mod import;
 mod traefik;
 mod traefik_files;
 
-use crate::command::inspect;
+use crate::command::{inspect, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
-use gantry_endpoints::resources::{CheckIngressConfig, InspectResource, ListDashboardHosts, PutResource};
+use gantry_endpoints::resources::{CheckIngressConfig, ListDashboardHosts};
 use gantry_model::ingress_config::{
     DEFAULT_NAME, DashboardConfig, HttpsRedirect, IngressConfig, MiddlewareOptions,
 };
@@ -207,8 +207,7 @@ impl Update {
 
 /// Returns the stored configuration, or the default one.
 async fn load(context: &Context) -> Result<(Metadata, IngressConfig)> {
-    let request = InspectResource { kind: IngressConfig::KIND.into(), name: DEFAULT_NAME.into() };
-    let stored = match context.client.call(request).await {
+    let stored = match resource::read::<IngressConfig>(DEFAULT_NAME, context).await {
         Err(error) if error.is_not_found() => RawResource::new(IngressConfig::KIND, DEFAULT_NAME, &json!({})),
         other => other?,
     };
@@ -225,16 +224,7 @@ async fn load(context: &Context) -> Result<(Metadata, IngressConfig)> {
 async fn store(metadata: Metadata, config: &IngressConfig, context: &Context) -> Result<()> {
     ensure_cluster(context).await?;
     let body = RawResource { metadata, ..RawResource::new(IngressConfig::KIND, DEFAULT_NAME, config) };
-    context
-        .client
-        .call(PutResource {
-            kind: IngressConfig::KIND.into(),
-            name: DEFAULT_NAME.into(),
-            dry_run: false,
-            body,
-        })
-        .await?;
-    Ok(())
+    context.client.call(resource::put_request(body, false)).await
 }
 
 fn warn(warnings: &[String]) {

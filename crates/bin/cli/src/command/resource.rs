@@ -50,12 +50,22 @@ pub enum Resource {
     },
 }
 
+/// Returns a resource as it is stored.
+pub async fn read<R: gantry_resources::Resource>(name: &str, context: &Context) -> Result<RawResource> {
+    context.client.call(InspectResource { kind: R::KIND.into(), name: name.into() }).await
+}
+
+/// Returns the request that stores a resource under its own kind and name.
+pub fn put_request(body: RawResource, dry_run: bool) -> PutResource {
+    PutResource { kind: body.kind.clone(), name: body.metadata.name.clone(), dry_run, body }
+}
+
 /// Returns the spec and status of a resource, or `None` if it does not exist.
 pub async fn get<R: gantry_resources::Resource>(
     name: &str,
     context: &Context,
 ) -> Result<Option<(R, R::Status)>> {
-    let raw = match context.client.call(InspectResource { kind: R::KIND.into(), name: name.into() }).await {
+    let raw = match read::<R>(name, context).await {
         Err(error) if error.is_not_found() => return Ok(None),
         found => found?,
     };
@@ -76,8 +86,7 @@ pub async fn put<R: gantry_resources::Resource + serde::Serialize>(
     spec: &R,
     context: &Context,
 ) -> Result<()> {
-    let (kind, body) = (R::KIND.into(), RawResource::new(R::KIND, name, spec));
-    context.client.call(PutResource { kind, name: name.into(), dry_run: false, body }).await
+    context.client.call(put_request(RawResource::new(R::KIND, name, spec), false)).await
 }
 
 /// Changes the spec of a resource. After a concurrent write, `change` runs again on the result.
@@ -88,13 +97,12 @@ pub async fn update<R: gantry_resources::Resource + serde::Serialize>(
 ) -> Result<()> {
     let mut attempts = 1..MAX_UPDATE_ATTEMPTS;
     loop {
-        let stored = context.client.call(InspectResource { kind: R::KIND.into(), name: name.into() }).await?;
+        let stored = read::<R>(name, context).await?;
         let spec = R::parse(&stored.metadata, &stored.spec)
             .map_err(|error| Error::Stream(format!("cannot read {} {name}: {error}", R::NOUN)))?;
         let mut body = RawResource::new(R::KIND, name, &change(spec)?);
         (body.metadata.labels, body.metadata.version) = (stored.metadata.labels, stored.metadata.version);
-        let request = PutResource { kind: R::KIND.into(), name: name.into(), dry_run: false, body };
-        match context.client.call(request).await {
+        match context.client.call(put_request(body, false)).await {
             Err(Error::Daemon { status: 409, .. }) if attempts.next().is_some() => {}
             written => return written,
         }

@@ -7,11 +7,10 @@ use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::monitoring::GetStatus;
-use gantry_endpoints::resources::PutResource;
 use gantry_model::duration;
 use gantry_model::time::Time;
 use gantry_resources::silence::Silence;
-use gantry_resources::{RawResource, Resource, from_value};
+use gantry_resources::{Resource, from_value};
 use jiff::Timestamp;
 use std::time::Duration;
 
@@ -69,12 +68,8 @@ async fn create(silence: &Silence, context: &Context) -> Result<()> {
     let random =
         getrandom::u64().map_err(|error| Error::Stream(format!("failed to generate an ID: {error}")))?;
     let name = format!("{:012x}", random >> 16);
-    let body = RawResource::new(Silence::KIND, &name, silence);
     ensure_cluster(context).await?;
-    context
-        .client
-        .call(PutResource { kind: Silence::KIND.to_owned(), name: name.clone(), dry_run: false, body })
-        .await?;
+    resource::put(&name, silence, context).await?;
     table::line(&name);
     // A silence may be created before its alert fires, so only warn about a possible typo.
     if let Ok(report) = context.client.call(GetStatus {}).await

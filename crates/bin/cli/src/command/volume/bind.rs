@@ -1,12 +1,11 @@
 //! `gantry volume bind`
 
-use crate::command::{inspect, prompt};
+use crate::command::{inspect, prompt, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
 use gantry_endpoints::docker::InspectVolume;
-use gantry_endpoints::resources::PutResource;
 use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource};
 
@@ -25,11 +24,8 @@ pub struct Arguments {
 /// Binds a volume to a node. No data is copied or removed.
 pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context) -> Result<()> {
     let (id, name) = (inspect::node(&node, context).await?.id, Volume::name_of(&volume));
-    let request = |dry_run| {
-        let body =
-            RawResource::new(Volume::KIND, &volume, &Volume { node_id: id.clone(), ..Volume::default() });
-        PutResource { kind: Volume::KIND.into(), name: volume.clone(), dry_run, body }
-    };
+    let spec = Volume { node_id: id.clone(), ..Volume::default() };
+    let request = |dry_run| resource::put_request(RawResource::new(Volume::KIND, &volume, &spec), dry_run);
     context.client.call(request(true)).await?;
     let content = match Volume::host_path(&volume) {
         Some(host) => {

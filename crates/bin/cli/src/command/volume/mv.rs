@@ -5,7 +5,6 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
-use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
 use gantry_model::id::NodeId;
 use gantry_model::operation_status::{OperationState, OperationType};
 use gantry_model::volume_move::MovePhase;
@@ -43,7 +42,7 @@ pub async fn run(Arguments { cancel, detach, volume, node }: Arguments, context:
         Some(node) => crate::command::inspect::node(node, context).await?.id,
         None => NodeId::default(),
     };
-    start(&volume, target, context).await?;
+    resource::put(&volume, &VolumeMove { node_id: target }, context).await?;
     if detach {
         table::line(&volume);
         return Ok(());
@@ -77,7 +76,7 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
         };
         tried.insert(volume.clone());
         // A volume that cannot be moved on its own may still be moved as part of a later group.
-        match start(volume, NodeId::default(), context).await {
+        match resource::put(volume, &VolumeMove { node_id: NodeId::default() }, context).await {
             Ok(()) => follow(volume, context)
                 .await
                 .map_err(|error| error.about(&format!("node {node} was not drained")))?,
@@ -98,18 +97,7 @@ fn status(resource: RawResource) -> Result<VolumeMoveStatus> {
 }
 
 async fn inspect(name: &str, context: &Context) -> Result<VolumeMoveStatus> {
-    status(
-        context.client.call(InspectResource { kind: VolumeMove::KIND.into(), name: name.to_owned() }).await?,
-    )
-}
-
-async fn start(volume: &str, node_id: NodeId, context: &Context) -> Result<()> {
-    let body = RawResource::new(VolumeMove::KIND, volume, &VolumeMove { node_id });
-    context
-        .client
-        .call(PutResource { kind: VolumeMove::KIND.into(), name: volume.to_owned(), dry_run: false, body })
-        .await?;
-    Ok(())
+    status(resource::read::<VolumeMove>(name, context).await?)
 }
 
 /// Returns the hostname of a node, or its ID if it has been removed.
@@ -162,7 +150,7 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
              node. Wait for the move to finish, then move the volume back"
         )));
     }
-    context.client.call(RemoveResource { kind: VolumeMove::KIND.into(), name: name.to_owned() }).await?;
+    resource::remove::<VolumeMove>(name, context).await?;
     let mut watch = resource::watch::<VolumeMove>(name, context);
     let ended = watch.find(|it| Some(status(it).ok()?.phase).filter(|phase| !phase.is_active()));
     match tokio::time::timeout(CANCEL_TIMEOUT, ended).await {

@@ -1,14 +1,13 @@
 //! `gantry volume standby …` and `gantry volume promote`
 
 use super::mv::hostname;
-use crate::command::prompt;
+use crate::command::{prompt, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::{Args, Subcommand};
 use gantry_endpoints::docker::InspectVolume;
-use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
 use gantry_model::duration;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_standby::{VolumeStandby, VolumeStandbyStatus};
@@ -60,7 +59,6 @@ pub struct PromoteArguments {
 impl Standby {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
-        let kind = VolumeStandby::KIND.into();
         match self {
             Self::Create { interval, volume, node } => {
                 let interval =
@@ -70,13 +68,12 @@ impl Standby {
                     spec.node_id = crate::command::inspect::node(&node, context).await?.id;
                 }
                 check_btrfs(&volume, context).await?;
-                let body = RawResource::new(VolumeStandby::KIND, &volume, &spec);
-                context.client.call(PutResource { kind, name: volume.clone(), dry_run: false, body }).await?;
+                resource::put(&volume, &spec, context).await?;
                 table::line(&volume);
             }
             Self::Ls { listing } => list(context).await?.print(&listing)?,
             Self::Rm { volume } => {
-                context.client.call(RemoveResource { kind, name: volume.clone() }).await?;
+                resource::remove::<VolumeStandby>(&volume, context).await?;
                 table::line(&volume);
             }
         }
@@ -86,8 +83,7 @@ impl Standby {
 
 /// Fails if the volume's node says that it is not a btrfs volume. The managers do not know its options.
 async fn check_btrfs(volume: &str, context: &Context) -> Result<()> {
-    let request = InspectResource { kind: Volume::KIND.into(), name: volume.to_owned() };
-    let Ok(record) = context.client.call(request).await else { return Ok(()) };
+    let Ok(record) = resource::read::<Volume>(volume, context).await else { return Ok(()) };
     let request = InspectVolume { name: Volume::name_of(volume).into() };
     match context.on_node(super::binding(&record)?.node_id.as_str()).client.call(request).await {
         Ok(found) if found.options.as_ref().is_none_or(|it| !it.contains_key("filesystem")) => {
@@ -105,8 +101,7 @@ fn status_of(resource: &RawResource) -> Result<VolumeStandbyStatus> {
 }
 
 async fn inspect(volume: &str, context: &Context) -> Result<VolumeStandbyStatus> {
-    let request = InspectResource { kind: VolumeStandby::KIND.into(), name: volume.to_owned() };
-    status_of(&context.client.call(request).await?)
+    status_of(&resource::read::<VolumeStandby>(volume, context).await?)
 }
 
 async fn list(context: &Context) -> Result<List> {
@@ -156,14 +151,8 @@ pub async fn promote(PromoteArguments { force, volume }: PromoteArguments, conte
             "cannot promote volume {volume}: it has no complete standby copy; see `gantry volume standby ls`"
         )));
     };
-    let request = |dry_run| {
-        let body = RawResource::new(
-            Volume::KIND,
-            &volume,
-            &Volume { node_id: status.node_id.clone(), id: status.id.clone(), provisional: false },
-        );
-        PutResource { kind: Volume::KIND.into(), name: volume.clone(), dry_run, body }
-    };
+    let spec = Volume { node_id: status.node_id.clone(), id: status.id.clone(), provisional: false };
+    let request = |dry_run| resource::put_request(RawResource::new(Volume::KIND, &volume, &spec), dry_run);
     context.client.call(request(true)).await?;
     let (old, new) = (
         hostname(status.source.node_id.as_str(), context).await,
@@ -190,7 +179,7 @@ pub async fn promote(PromoteArguments { force, volume }: PromoteArguments, conte
         )));
     }
     context.client.call(request(false)).await?;
-    let mut watch = crate::command::resource::watch::<VolumeStandby>(&volume, context);
+    let mut watch = resource::watch::<VolumeStandby>(&volume, context);
     let promoted = watch.find(|it| status_of(&it).ok().filter(|now| now.source.id == status.id));
     tokio::time::timeout(PROMOTE_TIMEOUT, promoted).await.map_err(|_| {
         Error::invalid(format!(
