@@ -3,7 +3,7 @@
 use crate::client::{Call, Client, Hijacked, frames};
 use crate::error::{Error, Result};
 use crate::terminal::{self, DetachFilter, FilteredInput, RawMode};
-use gantry_endpoints::docker::{KillContainer, ResizeContainer};
+use gantry_endpoints::docker::KillContainer;
 use rustix::process::Signal;
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -34,9 +34,16 @@ pub enum SessionEnd {
     Detached,
 }
 
-/// Attaches the terminal to the stream until the output ends or the user detaches.
-pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<SessionEnd> {
+/// Attaches the terminal to the stream until the output ends or the user detaches. If the process has a TTY,
+/// the terminal's size is sent with the request that `resize` builds from the rows and columns.
+pub async fn run(
+    hijacked: Hijacked,
+    streams: &Streams,
+    client: std::sync::Arc<Client>,
+    resize: impl Fn(Option<u16>, Option<u16>) -> Call + Send + 'static,
+) -> Result<SessionEnd> {
     let raw = if streams.tty && streams.stdin { RawMode::enter()? } else { None };
+    let sizes = streams.tty.then(|| follow_size(client, resize));
     let framed = hijacked.multiplexed.unwrap_or(!streams.tty);
     let (from, to) = tokio::io::split(hijacked.io);
     let keys = if streams.tty { streams.detach_keys.clone() } else { Vec::new() };
@@ -70,7 +77,13 @@ pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<SessionEnd> {
     if let Some(task) = input {
         task.abort();
     }
+    if let Some(task) = sizes {
+        task.abort();
+    }
     drop(raw);
+    if matches!(ended, Ok(SessionEnd::Detached)) {
+        eprintln!("read escape sequence");
+    }
     // On a broken pipe, exit like any Unix filter and leave the container running.
     ended.map_err(Error::printing("stream the container's output"))
 }
@@ -98,7 +111,7 @@ async fn send_input(mut to: impl AsyncWrite + Unpin, keys: Vec<u8>) -> io::Resul
 }
 
 /// Spawns a task that sends the terminal size to the daemon, initially and after each resize.
-pub fn follow_size(
+fn follow_size(
     client: std::sync::Arc<Client>,
     resize: impl Fn(Option<u16>, Option<u16>) -> Call + Send + 'static,
 ) -> JoinHandle<()> {
@@ -132,11 +145,6 @@ const PROXIED_SIGNALS: [(Signal, &str); 8] = [
 
 /// Number of SIGINT or SIGTERM signals after which the CLI exits even if the container is still running.
 const FORCE_EXIT_SIGNAL_COUNT: usize = 3;
-
-/// Like [`follow_size`], for the terminal of a container.
-pub fn follow_container_size(client: std::sync::Arc<Client>, id: String) -> JoinHandle<()> {
-    follow_size(client, move |h, w| ResizeContainer { id: id.clone(), h, w }.into())
-}
 
 /// Spawns a task that forwards signals to a container.
 ///

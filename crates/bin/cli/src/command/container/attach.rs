@@ -1,11 +1,12 @@
 //! `gantry attach`
 
+use crate::command::container::run as run_command;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::session::{self, SessionEnd, Streams};
+use crate::session::{self, Streams};
 use clap::Args;
 use gantry_api::container::WaitResponse;
-use gantry_endpoints::docker::{AttachContainer, InspectContainer, WaitContainer};
+use gantry_endpoints::docker::{InspectContainer, WaitContainer};
 
 /// Arguments of `gantry attach`.
 #[derive(Debug, Args)]
@@ -58,15 +59,7 @@ pub async fn attach(options: Options, name: &str, context: &Context) -> Result<(
     };
     let waiter = client.begin::<WaitResponse>(WaitContainer { id: id.clone(), condition: None }.into());
     let waiter = gantry_task::spawn(waiter.await?);
-    let hijacked = client
-        .hijack(AttachContainer { id: id.clone(), stream: true, stdin, stdout: true, stderr: true })
-        .await?;
+    let hijacked = run_command::attach(&id, &streams, context).await?;
     let _signals = (options.sig_proxy && !tty).then(|| session::proxy_signals(client.clone(), id.clone()));
-    let _sizes = tty.then(|| session::follow_container_size(client.clone(), id.clone()));
-    if session::run(hijacked, &streams).await? == SessionEnd::Detached {
-        eprintln!("read escape sequence");
-        return Ok(());
-    }
-    let status = waiter.await.map_err(|e| Error::Stream(e.to_string()))??;
-    Error::exit(status.status_code)
+    Error::exit(run_command::until_exit(&id, hijacked, &streams, waiter, context).await?.status_code)
 }

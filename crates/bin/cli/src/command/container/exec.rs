@@ -72,13 +72,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let hijacked = client.hijack(call).await.map_err(start_status)?;
     let resized = id.clone();
     let resize = move |h, w| ResizeExec { id: resized.clone(), h, w }.into();
-    let sizes = arguments.tty.then(|| session::follow_size(client.clone(), resize));
-    let ended = session::run(hijacked, &streams).await?;
-    if let Some(task) = sizes {
-        task.abort();
-    }
-    if ended == SessionEnd::Detached {
-        eprintln!("read escape sequence");
+    if session::run(hijacked, &streams, client.clone(), resize).await? == SessionEnd::Detached {
         return Ok(());
     }
     let state = client.call(InspectExec { id }).await?;

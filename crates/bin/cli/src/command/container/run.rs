@@ -1,6 +1,6 @@
 //! `gantry run`: creates a container, attaches to it, starts it and waits for it to exit.
 
-use crate::client::Hijacked;
+use crate::client::{Call, Hijacked};
 use crate::command::container::create;
 use crate::command::container::settings::Settings;
 use crate::context::Context;
@@ -9,7 +9,7 @@ use crate::session::{self, SessionEnd, Streams};
 use crate::table;
 use clap::Args;
 use gantry_api::container::WaitResponse;
-use gantry_endpoints::docker::{AttachContainer, StartContainer, WaitContainer};
+use gantry_endpoints::docker::{AttachContainer, ResizeContainer, StartContainer, WaitContainer};
 use tokio::task::JoinHandle;
 
 /// Arguments of `gantry run`.
@@ -73,20 +73,27 @@ pub async fn run_attached(id: &str, streams: Streams, is_removed: bool, context:
     let hijacked = attach(id, &streams, context).await.map_err(status_125)?;
     let waiter = wait(id, is_removed, context).await.map_err(status_125)?;
     context.client.call(StartContainer { id: id.into() }).await.map_err(start_status)?;
-    let sizes = streams.tty.then(|| session::follow_container_size(context.client.clone(), id.into()));
-    let ended = session::run(hijacked, &streams).await.map_err(status_125)?;
-    if let Some(task) = sizes {
-        task.abort();
-    }
-    if ended == SessionEnd::Detached {
-        eprintln!("read escape sequence");
-        return Ok(());
-    }
-    let status = waiter.await.map_err(|e| status_125(Error::Stream(e.to_string())))?.map_err(status_125)?;
+    let status = until_exit(id, hijacked, &streams, waiter, context).await.map_err(status_125)?;
     if let Some(error) = status.error.filter(|error| !error.message.is_empty()) {
         return Err(Error::Stream(error.message).with_status(125));
     }
     Error::exit(status.status_code)
+}
+
+/// Connects the terminal to a container, and returns the result of `waiter`. Detaching counts as success.
+pub async fn until_exit(
+    id: &str,
+    hijacked: Hijacked,
+    streams: &Streams,
+    waiter: JoinHandle<Result<WaitResponse>>,
+    context: &Context,
+) -> Result<WaitResponse> {
+    let id = id.to_owned();
+    let resize = move |h, w| Call::from(ResizeContainer { id: id.clone(), h, w });
+    match session::run(hijacked, streams, context.client.clone(), resize).await? {
+        SessionEnd::Detached => Ok(WaitResponse::default()),
+        SessionEnd::Output => waiter.await.map_err(|e| Error::Stream(e.to_string()))?,
+    }
 }
 
 /// Attaches to a container. Call this function before starting the container so that no output is missed.

@@ -4,7 +4,7 @@ use crate::command::container::run as run_command;
 use crate::command::each::call_each;
 use crate::context::Context;
 use crate::error::{Error, Result, start_status};
-use crate::session::{self, SessionEnd, Streams};
+use crate::session::{self, Streams};
 use clap::Args;
 use gantry_endpoints::docker::{InspectContainer, StartContainer};
 
@@ -48,11 +48,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let hijacked = run_command::attach(&id, &streams, context).await?;
     let waiter = run_command::wait(&id, container.host_config.auto_remove, context).await?;
     client.call(StartContainer { id: id.clone() }).await.map_err(start_status)?;
-    let _sizes = tty.then(|| session::follow_container_size(client.clone(), id.clone()));
-    if session::run(hijacked, &streams).await? == SessionEnd::Detached {
-        eprintln!("read escape sequence");
-        return Ok(());
-    }
-    let status = waiter.await.map_err(|e| Error::Stream(e.to_string()))??;
-    Error::exit(status.status_code)
+    Error::exit(run_command::until_exit(&id, hijacked, &streams, waiter, context).await?.status_code)
 }
