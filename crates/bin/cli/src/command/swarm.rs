@@ -52,7 +52,7 @@ pub enum Swarm {
     /// Manage the unlock key
     UnlockKey(unlock_key::Arguments),
     /// Update the swarm
-    Update(update::Arguments),
+    Update(settings::Settings),
 }
 
 /// Returns an update of the cluster that changes nothing.

@@ -1,7 +1,7 @@
 //! `gantry backup recover` and `gantry backup confirm --recovery`
 
 use super::{ago, read_password, s3_variables};
-use crate::command::swarm::restore::Addresses;
+use crate::command::swarm::settings::Addresses;
 use crate::command::{operation, prompt, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};

@@ -1,7 +1,7 @@
 //! `gantry swarm init`
 
 use crate::command::swarm::join_token;
-use crate::command::swarm::settings::Settings;
+use crate::command::swarm::settings::{Addresses, Settings};
 use crate::command::swarm::store::{Access, STORE_KEY_HINT};
 use crate::context::Context;
 use crate::error::Result;
@@ -15,15 +15,11 @@ use gantry_model::swarm::SwarmSpec;
 /// Arguments of `gantry swarm init`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Advertised address (format: "<ip|interface>[:port]")
-    #[arg(long, default_value_t)]
-    advertise_addr: String,
+    #[command(flatten)]
+    addresses: Addresses,
     /// Availability of the node ("active", "pause", "drain")
     #[arg(long, default_value = "active")]
     availability: String,
-    /// Address or interface to use for data path traffic (format: "<ip|interface>")
-    #[arg(long, default_value_t)]
-    data_path_addr: String,
     /// Port number to use for data path traffic (1024 - 49151)
     #[arg(long, default_value_t)]
     data_path_port: u32,
@@ -39,9 +35,6 @@ pub struct Arguments {
     /// Force create a new cluster from current state
     #[arg(long)]
     force_new_cluster: bool,
-    /// Listen address (format: "<ip|interface>[:port]")
-    #[arg(long, default_value = "0.0.0.0:2377")]
-    listen_addr: String,
     /// State store: "embedded" (default) or etcd://HOST:PORT,…[/PREFIX]
     #[arg(long)]
     store: Option<String>,
@@ -57,9 +50,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     arguments.settings.apply(&mut spec)?;
     let is_locked = spec.encryption_config.auto_lock_managers;
     let body = InitBody {
-        listen_addr: arguments.listen_addr,
-        advertise_addr: arguments.advertise_addr,
-        data_path_addr: arguments.data_path_addr,
+        listen_addr: arguments.addresses.listen_addr,
+        advertise_addr: arguments.addresses.advertise_addr,
+        data_path_addr: arguments.addresses.data_path_addr,
         data_path_port: arguments.data_path_port,
         default_addr_pool: arguments.default_addr_pool,
         subnet_size: arguments.default_addr_pool_mask_length,

@@ -1,5 +1,6 @@
 //! `gantry swarm join`
 
+use super::settings::Addresses;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
@@ -10,18 +11,11 @@ use gantry_endpoints::docker::{GetInfo, JoinSwarm};
 /// Arguments of `gantry swarm join`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Advertised address (format: "<ip|interface>[:port]")
-    #[arg(long, default_value_t)]
-    advertise_addr: String,
+    #[command(flatten)]
+    addresses: Addresses,
     /// Availability of the node ("active", "pause", "drain")
     #[arg(long, default_value = "active")]
     availability: String,
-    /// Address or interface to use for data path traffic (format: "<ip|interface>")
-    #[arg(long, default_value_t)]
-    data_path_addr: String,
-    /// Listen address (format: "<ip|interface>[:port]")
-    #[arg(long, default_value = "0.0.0.0:2377")]
-    listen_addr: String,
     /// Token for entry into the swarm, or "-" to read it from standard input
     #[arg(long, default_value_t)]
     token: String,
@@ -38,9 +32,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     };
     let body = JoinBody {
         join_token: token,
-        listen_addr: arguments.listen_addr,
-        advertise_addr: arguments.advertise_addr,
-        data_path_addr: arguments.data_path_addr,
+        listen_addr: arguments.addresses.listen_addr,
+        advertise_addr: arguments.addresses.advertise_addr,
+        data_path_addr: arguments.addresses.data_path_addr,
         remote_addrs: vec![arguments.remote],
         availability: arguments.availability,
     };

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
-use gantry_endpoints::docker::{InspectSwarm, UpdateSwarm};
+use gantry_endpoints::docker::InspectSwarm;
 use gantry_model::node::NodeRole;
 
 /// Arguments of `gantry swarm join-token`.
@@ -28,16 +28,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         |_| Error::invalid(format!("unknown role {:?}: expected worker or manager", arguments.role));
     let role: NodeRole = arguments.role.parse().map_err(unknown)?;
     if arguments.rotate {
-        let (rotate_worker_token, rotate_manager_token) =
-            (role == NodeRole::Worker, role == NodeRole::Manager);
-        context
-            .client
-            .call(UpdateSwarm {
-                rotate_worker_token,
-                rotate_manager_token,
-                ..super::read_update(context).await?
-            })
-            .await?;
+        let mut update = super::read_update(context).await?;
+        update.rotate_worker_token = role == NodeRole::Worker;
+        update.rotate_manager_token = role == NodeRole::Manager;
+        context.client.call(update).await?;
         if !arguments.quiet {
             table::line(&format!("Successfully rotated {role} join token.\n"));
         }

@@ -1,6 +1,7 @@
 //! `gantry swarm restore`
 
 use super::repair::Confirmation;
+use super::settings::Addresses;
 use super::store::{Access, text_of};
 use crate::backup_location::BackupLocation;
 use crate::client::Call;
@@ -32,20 +33,6 @@ pub struct Arguments {
     addresses: Addresses,
     #[command(flatten)]
     consent: Confirmation,
-}
-
-/// The addresses with which a node outside any cluster becomes the manager of a restored one.
-#[derive(Debug, Args)]
-pub struct Addresses {
-    /// Advertised address of the new manager (format: "<ip|interface>[:port]")
-    #[arg(long, default_value_t)]
-    pub advertise_addr: String,
-    /// Address or interface of the new manager for data path traffic (format: "<ip|interface>")
-    #[arg(long, default_value_t)]
-    pub data_path_addr: String,
-    /// Listen address of the new manager (format: "<ip|interface>[:port]")
-    #[arg(long, default_value = "0.0.0.0:2377")]
-    pub listen_addr: String,
 }
 
 /// Restores the cluster state from a backup or from etcd.

@@ -1,12 +1,26 @@
-//! Cluster settings shared by `swarm init` and `swarm update`.
+//! Flags that several `swarm` commands share.
 
 use crate::error::Result;
 use crate::units::parse_duration;
 use clap::Args;
 use gantry_model::swarm::SwarmSpec;
 
+/// The addresses with which a node creates, joins or restores a cluster.
+#[derive(Debug, Args)]
+pub struct Addresses {
+    /// Advertised address (format: "<ip|interface>[:port]")
+    #[arg(long, default_value_t)]
+    pub advertise_addr: String,
+    /// Address or interface to use for data path traffic (format: "<ip|interface>")
+    #[arg(long, default_value_t)]
+    pub data_path_addr: String,
+    /// Listen address (format: "<ip|interface>[:port]")
+    #[arg(long, default_value = "0.0.0.0:2377")]
+    pub listen_addr: String,
+}
+
 /// Flags of `swarm init` and `swarm update`.
-#[derive(Debug, Args, Default)]
+#[derive(Debug, Args, Default, PartialEq)]
 #[group(skip)]
 pub struct Settings {
     /// Change manager autolocking setting (true|false)
@@ -32,32 +46,25 @@ pub struct Settings {
 impl Settings {
     /// Applies the flags to `spec` and returns whether any flag was given.
     pub fn apply(&self, spec: &mut SwarmSpec) -> Result<bool> {
-        let mut given = false;
         if let Some(on) = self.autolock {
             spec.encryption_config.auto_lock_managers = on;
-            given = true;
         }
         if let Some(text) = &self.cert_expiry {
             spec.ca_config.node_cert_expiry = parse_duration(text)?;
-            given = true;
         }
         if let Some(text) = &self.dispatcher_heartbeat {
             spec.dispatcher.heartbeat_period = parse_duration(text)?;
-            given = true;
         }
         if let Some(count) = self.max_snapshots {
             spec.raft.keep_old_snapshots = Some(count);
-            given = true;
         }
         if let Some(count) = self.snapshot_interval {
             spec.raft.snapshot_interval = count;
-            given = true;
         }
         if let Some(count) = self.task_history_limit {
             spec.orchestration.task_history_retention_limit = Some(count);
-            given = true;
         }
-        Ok(given)
+        Ok(*self != Self::default())
     }
 }
 

@@ -30,16 +30,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         }
     }
     match context.client.call(GetUnlockKey {}).await?.unlock_key.as_str() {
-        "" => Err(Error::NoUnlockKey),
-        key if arguments.quiet => {
-            table::line(key);
-            Ok(())
-        }
-        key => {
-            explain(key);
-            Ok(())
-        }
+        "" => return Err(Error::NoUnlockKey),
+        key if arguments.quiet => table::line(key),
+        key => explain(key),
     }
+    Ok(())
 }
 
 /// Prints the unlock key with usage instructions.
