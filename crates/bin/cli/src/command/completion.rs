@@ -1,12 +1,13 @@
 //! `gantry completion`: prints a script that has the shell ask this executable for completions.
 
 use crate::command::compose::Files;
+use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::{Arg, Args, Command, ValueHint};
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
-use gantry_endpoints::docker::{ListContainers, ListNodes, ListServices};
+use gantry_endpoints::docker::{ListContainers, ListServices};
 use gantry_model::service::{LABEL_STACK, Service};
 use gantry_resources::application::service_key;
 use std::collections::BTreeSet;
@@ -115,13 +116,7 @@ pub async fn names(kind: Kind, line: &[OsString], context: &Context) -> Result<B
                 let own = services().await?.into_iter().filter(|it| application(it).as_ref() == Some(&name));
                 own.map(|it| service_key(&it.spec).to_owned()).collect()
             }
-            Kind::Node => context
-                .client
-                .call(ListNodes::default())
-                .await?
-                .into_iter()
-                .map(|it| it.description.hostname)
-                .collect(),
+            Kind::Node => inspect::hostnames(context).await?.into_iter().collect(),
             Kind::Container => {
                 let all = context.client.call(ListContainers { all: true, ..Default::default() }).await?;
                 all.iter()

@@ -8,7 +8,7 @@ use crate::template::Template;
 use clap::Args;
 use gantry_endpoints::docker::{
     GetInfo, InspectConfig, InspectContainer, InspectImage, InspectNetwork, InspectNode, InspectPlugin,
-    InspectSecret, InspectService, InspectTask, InspectVolume,
+    InspectSecret, InspectService, InspectTask, InspectVolume, ListNodes,
 };
 use gantry_endpoints::faults::InspectFault;
 use gantry_endpoints::jobs::InspectJob;
@@ -140,6 +140,12 @@ pub async fn node_reference(name: &str, context: &Context) -> Result<String> {
 /// Returns the node with a name or ID, or `self`.
 pub async fn node(name: &str, context: &Context) -> Result<Node> {
     context.client.call(InspectNode { id: node_reference(name, context).await? }).await
+}
+
+/// Returns the hostnames of all nodes.
+pub async fn hostnames(context: &Context) -> Result<Vec<String>> {
+    let nodes = context.client.call(ListNodes::default()).await?;
+    Ok(nodes.into_iter().map(|node| node.description.hostname).collect())
 }
 
 /// Adds the empty image fields that API 1.52 omits, so that templates such as `{{.Config.User}}` still work.

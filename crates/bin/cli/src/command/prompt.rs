@@ -7,10 +7,7 @@ use std::io::{BufRead, IsTerminal, Write, stdin};
 
 /// Asks a yes-or-no question. Only `y` and `yes` mean yes.
 pub fn confirmed(question: &str) -> Result<bool> {
-    print!("{question} [y/N] ");
-    std::io::stdout().flush().map_err(Error::io("write to the terminal"))?;
-    let mut answer = String::new();
-    stdin().lock().read_line(&mut answer).map_err(Error::io("read from stdin"))?;
+    let answer = line(&format!("{question} [y/N] "))?;
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 

@@ -2,13 +2,12 @@
 
 use super::{ago, read_password, s3_variables};
 use crate::command::swarm::settings::Addresses;
-use crate::command::{operation, prompt, resource};
+use crate::command::{inspect, operation, prompt, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{table, units};
 use clap::Args;
 use gantry_deploy::project::if_in_cluster;
-use gantry_endpoints::docker::ListNodes;
 use gantry_endpoints::plans::{RecoverCluster, UpdateRecovery};
 use gantry_model::operation_status::OperationType;
 use gantry_resources::backup_config::BackupConfig;
@@ -166,14 +165,7 @@ async fn ask_for_nodes(context: &Context) -> Result<()> {
             );
         }
         loop {
-            let names = Vec::from_iter(
-                context
-                    .client
-                    .call(ListNodes::default())
-                    .await?
-                    .into_iter()
-                    .map(|node| node.description.hostname),
-            );
+            let names = inspect::hostnames(context).await?;
             let new = prompt::line(&format!(
                 "Which node replaces {old}? [{}, or empty for later] ",
                 names.join(", ")

@@ -5,6 +5,7 @@ use crate::command::settings::TruncatedListing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{List, ListOptions};
+use crate::units;
 use gantry_endpoints::docker::ListPlugins;
 
 /// Length in characters at which descriptions are truncated.
@@ -20,10 +21,8 @@ pub async fn run(arguments: TruncatedListing, context: &Context) -> Result<()> {
         let mut description: String =
             plugin.config.description.chars().filter(|it| !it.is_control()).collect();
         if !arguments.no_trunc {
-            id = id.chars().take(12).collect();
-            if description.chars().count() > MAX_DESCRIPTION_LEN {
-                description = description.chars().take(MAX_DESCRIPTION_LEN - 1).chain(['…']).collect();
-            }
+            id = units::short_id(&id);
+            description = units::ellipsis(&description, MAX_DESCRIPTION_LEN);
         }
         list.push([
             ("ID", id),
