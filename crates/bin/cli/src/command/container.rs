@@ -4,7 +4,6 @@ pub mod attach;
 pub mod commit;
 pub mod cp;
 pub mod create;
-pub mod diff;
 pub mod exec;
 pub mod export;
 pub mod logs;
@@ -22,10 +21,11 @@ use crate::command::each::{call_each, each};
 use crate::command::{inspect, prune};
 use crate::context::Context;
 use crate::error::Result;
+use crate::table;
 use clap::{Args, Subcommand};
 use gantry_endpoints::docker::{
-    KillContainer, PauseContainer, RenameContainer, RestartContainer, StopContainer, UnpauseContainer,
-    WaitContainer,
+    ContainerChanges, KillContainer, PauseContainer, RenameContainer, RestartContainer, StopContainer,
+    UnpauseContainer, WaitContainer,
 };
 
 /// Subcommands of `gantry container`.
@@ -79,7 +79,10 @@ pub enum Shortcut {
     /// Copy files and directories between a container and the local filesystem
     Cp(cp::Arguments),
     /// Inspect changes to files or directories on a container's filesystem
-    Diff(diff::Arguments),
+    Diff {
+        /// Container name or ID
+        container: String,
+    },
     /// Execute a command in a running container
     Exec(exec::Arguments),
     /// Export a container's filesystem as a tar archive
@@ -153,7 +156,13 @@ impl Shortcut {
             Self::Attach(arguments) => attach::run(arguments, context).await,
             Self::Commit(arguments) => commit::run(arguments, context).await,
             Self::Cp(arguments) => cp::run(arguments, context).await,
-            Self::Diff(arguments) => diff::run(arguments, context).await,
+            Self::Diff { container: id } => {
+                for change in context.client.call(ContainerChanges { id }).await?.unwrap_or_default() {
+                    let kind = ["C", "A", "D"].get(usize::from(change.kind)).unwrap_or(&"?");
+                    table::line(&format!("{kind} {}", change.path));
+                }
+                Ok(())
+            }
             Self::Exec(arguments) => exec::run(arguments, context).await,
             Self::Export(arguments) => export::run(arguments, context).await,
             Self::Kill { signal, containers } => {
