@@ -34,7 +34,7 @@ pub enum Network {
     /// List networks
     #[command(visible_alias = "list")]
     #[command(mut_arg("filter", |arg| arg.help("Filter output, as in driver=bridge")))]
-Ls(super::settings::TruncatedListing),
+    Ls(super::settings::TruncatedListing),
     /// Remove all unused networks
     Prune(prune::Common),
     /// Remove one or more networks

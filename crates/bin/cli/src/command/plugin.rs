@@ -41,7 +41,7 @@ pub enum Plugin {
     /// List plugins
     #[command(visible_alias = "list")]
     #[command(mut_arg("filter", |arg| arg.help("Filter output, as in enabled=true or capability=volumedriver")))]
-Ls(super::settings::TruncatedListing),
+    Ls(super::settings::TruncatedListing),
     /// Push a plugin to a registry
     Push {
         /// Plugin to push

@@ -114,7 +114,8 @@ pub async fn system(WithVolumes { all, volumes, common }: WithVolumes, context: 
     let mut steps = vec![Step::Containers, Step::Networks];
     let mut objects = vec!["all stopped containers", "all networks not used by at least one container"];
     if volumes {
-        steps.push(Step::Volumes { all });
+        // Here `--all` is about images. Named volumes have data that the prompt does not mention.
+        steps.push(Step::Volumes { all: false });
         objects.push("all anonymous volumes not used by at least one container");
     }
     steps.push(Step::Images { all });

@@ -267,7 +267,7 @@ fn an_image_that_is_only_wanted_for_its_files_does_not_stay() {
         ("POST /gantry/build", lines(&[image()])),
         ("GET /images/json", b"[]".to_vec()),
         ("GET /images/get", archive),
-        (&format!("GET /images/{ID}/json"), br#"{"RepoTags":[]}"#.to_vec()),
+        (&format!("GET /images/{ID}/json"), br#"{"Id": "a", "RepoTags":[]}"#.to_vec()),
         (&format!("DELETE /images/{ID}"), b"[]".to_vec()),
     ]);
     daemon.write("context/Dockerfile", "FROM scratch\nCOPY app /bin/\n");

@@ -194,7 +194,7 @@ fn a_broken_daemon_is_an_error_and_never_a_panic() {
     assert_eq!(daemon.run(&["ps"]), ExitCode::from(1));
     assert_eq!(daemon.run(&["images"]), ExitCode::from(1));
     assert_eq!(daemon.run(&["network", "ls"]), ExitCode::from(1));
-    assert_eq!(daemon.run(&["volume", "ls"]), ExitCode::SUCCESS);
+    assert_eq!(daemon.run(&["volume", "ls"]), ExitCode::from(1));
     assert_eq!(daemon.run(&["info"]), ExitCode::SUCCESS);
     assert_eq!(daemon.run(&["info", "--format", "json"]), ExitCode::SUCCESS);
     assert_eq!(daemon.run(&["info", "--format", "{{.ID}}"]), ExitCode::from(1));
@@ -240,12 +240,25 @@ fn pruning_volumes_by_age_is_rejected_before_anything_is_removed() {
 }
 
 #[test]
+fn only_volume_prune_removes_named_volumes() {
+    let daemon = ScriptedDaemon::start(
+        &["POST /containers/prune", "POST /networks/prune", "POST /volumes/prune"]
+            .map(|it| (it, Answer::Plain(200, "{}"))),
+    );
+    // The daemon does not know the step after the volumes.
+    assert_eq!(daemon.run(&["system", "prune", "--all", "--volumes", "--force"]), ExitCode::FAILURE);
+    assert_eq!(daemon.run(&["volume", "prune", "--all", "--force"]), ExitCode::SUCCESS);
+    let requests = daemon.asked().into_iter().filter(|it| it.starts_with("POST /volumes/prune"));
+    assert_eq!(Vec::from_iter(requests.map(|it| it.contains("all"))), [false, true]);
+}
+
+#[test]
 fn compose_logs_continues_after_an_unreachable_node_but_not_after_a_broken_response() {
     let services =
         r#"[{"ID": "s", "Spec": {"Name": "shop_db", "Labels": {"com.docker.compose.service": "db"}}}]"#;
     let logs = |batches| {
         let daemon = ScriptedDaemon::start(&[
-            ("GET /info", Answer::Plain(200, "{}")),
+            ("GET /info", Answer::Plain(200, r#"{"ServerVersion": "28"}"#)),
             ("GET /services", Answer::Plain(200, services)),
             ("GET /gantry/logs", Answer::Plain(200, batches)),
         ]);
