@@ -41,6 +41,8 @@ const MIN_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const TIMEOUT_PER_BYTE: Duration = Duration::from_micros(1);
 /// Delay before retrying an unresponsive node.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a new connection stays open without a client. It exceeds the timeouts of connecting.
+const MIN_LINK_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Factory for [`Peer`] clients. Clients for the same node share a connection. Snapshots use a separate
 /// connection so that they do not delay other RPCs.
@@ -75,6 +77,13 @@ impl Network {
         }
         let link = Link::open(self.dialer.clone(), node.addr.clone(), Callee::Node(target));
         links.insert(key, Arc::downgrade(&link));
+        // A candidate drops its clients after each round. If that ended the handshake, managers whose
+        // handshake takes longer than a round would never elect a leader.
+        let kept = Arc::clone(&link);
+        gantry_task::spawn(async move {
+            tokio::time::sleep(MIN_LINK_LIFETIME).await;
+            drop(kept);
+        });
         Peer { link, generation: self.generation }
     }
 }
