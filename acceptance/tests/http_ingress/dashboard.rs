@@ -99,10 +99,24 @@ fn hostname(nodes: &Nodes) {
     let response = curl(&["-k", "-H", &format!("Host: {HOST}"), &format!("https://{}/", nodes.address(3))]);
     assert!(response.starts_with("410"), "the catch-all route got the request: {response}");
     assert!(cli.fails("service update -d --publish-add 443:80 greedy").err.contains("--dashboard-release"));
+    let host_mode = " -d -p mode=host,published=443,target=80 --constraint node.hostname==none ";
+    cli.ok(&create.replace("greedy", "unplaced").replace(" -d ", host_mode));
+    let error = cli.fails("service update -d --constraint-rm node.hostname==none unplaced").err;
+    assert!(error.contains("--dashboard-release"), "{error}");
+    cli.ok("service rm unplaced");
     assert!(cli.fails("resource rm ingress-config default").err.contains("--dashboard-release"));
     assert!(cli.fails("ingress update --dashboard-release other.example").err.contains("not a former"));
     cli.ok(&format!("ingress update --dashboard-release {HOST}."));
     cli.ok(&take);
+
+    // That needs neither a certificate nor another route.
+    cli.ok("service rm greedy");
+    cli.ok("ingress update --dashboard-hostname other.example");
+    cli.ok("ingress update --dashboard-hostname=");
+    wait::until("the ingress keeps its port", WAIT_TIMEOUT, || {
+        let response = curl(&["-k", "-H", "Host: other.example", &format!("https://{}/", nodes.address(3))]);
+        wait::that(response.starts_with("410"), response)
+    });
 }
 
 fn setup(nodes: &Nodes) {

@@ -101,7 +101,7 @@ pub struct DashboardConfig {
     /// address, so with an empty list the hostnames serve only those.
     pub allow: Vec<Subnet>,
     /// Former hostnames, which no service may have, because browsers keep sessions by hostname. Their private
-    /// keys stay on the managers too. A write that removes a hostname with a certificate adds it here.
+    /// keys stay on the managers too. A write that removes a hostname adds it here.
     pub reserved: Vec<String>,
 }
 
@@ -116,6 +116,11 @@ impl DashboardConfig {
     /// Returns whether `host` is one of the hostnames.
     pub fn has(&self, host: &str) -> bool {
         self.hostnames.iter().any(|own| own.eq_ignore_ascii_case(host.trim_end_matches('.')))
+    }
+
+    /// Returns whether there is a current or a reserved hostname, for which the ingress must keep its ports.
+    pub fn has_names(&self) -> bool {
+        !self.hostnames.is_empty() || !self.reserved.is_empty()
     }
 
     /// Returns whether `host` is a current or a reserved hostname.

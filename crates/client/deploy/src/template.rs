@@ -251,10 +251,17 @@ impl Template {
     pub fn project(&self, text: &str, name: &str, values: &Variables) -> Result<LoadedProject> {
         let passwords = Vec::from_iter(self.passwords());
         let variables = values.clone().into_iter().chain(passwords::placeholders(&passwords)).collect();
-        let LoadedProject { mut project, unset } = match &self.dokploy {
-            Some(config) => config.load(text, name, &variables)?,
-            None => load(text, name, variables)?,
+        let loaded = match &self.dokploy {
+            Some(config) => config.load(text, name, &variables),
+            None => load(text, name, variables),
         };
+        let LoadedProject { mut project, unset } = loaded.map_err(|error| {
+            let text = error.sentence().replace(FILE, "compose.yaml");
+            let empty = values
+                .iter()
+                .find(|(name, value)| value.is_empty() && text.contains(&format!("variable {name} ")));
+            Error::invalid(empty.map_or(text.clone(), |(name, _)| format!("{text}. Add --set {name}=VALUE")))
+        })?;
         untrusted::check(&project, "a template")?;
         let refuse =
             |key: String, reason: &str| Err(Error::invalid(format!("{key}: in a template, {reason}")));

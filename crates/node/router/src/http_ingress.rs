@@ -124,7 +124,7 @@ struct State {
 impl DesiredRouterState {
     /// Returns whether the HTTP and HTTPS entry points have anything to serve.
     fn has_routes(&self) -> bool {
-        !self.config.dashboard.hostnames.is_empty() || self.services.values().any(|it| it.has_routes())
+        self.config.dashboard.has_names() || self.services.values().any(|it| it.has_routes())
     }
 
     /// Returns whether there are routes, or a service gets requests through other nodes or scales up from

@@ -43,8 +43,8 @@ impl Routes {
         )
     }
 
-    /// Adds an endpoint whose handler builds its own response, to stream the body or set the status code. Those
-    /// of Docker's API also read their own parameters, by Docker's rules.
+    /// Adds an endpoint whose handler builds its own response, to stream the body or set the status code.
+    /// Those of Docker's API also read their own parameters, by Docker's rules.
     pub fn raw_endpoint<E: Endpoint, T>(self, handler: impl Handler<T, State>) -> Self {
         self.add(E::OPERATION, ErasedHandler::new(handler))
     }

@@ -88,13 +88,17 @@ pub async fn accept_first(
 ) -> Result<IssuedToken, ApiError> {
     audit_event.is_of("", "setup link");
     authorizer.node.cluster.state().await?;
-    if crate::has_users(authorizer) {
-        return Err(ApiError::forbidden("the cluster has an administrator by now. Log in instead"));
-    }
+    let too_late = || {
+        crate::has_users(authorizer)
+            .then(|| ApiError::forbidden("the cluster has an administrator by now. Log in instead"))
+    };
+    too_late().map_or(Ok(()), Err)?;
     let grant = "administrator".parse().map_err(|error| ApiError::internal(format!("{error}")))?;
     let user = User { name: user, grants: vec![grant], ..User::default() };
     // The link of another manager may be in use at the same time.
-    create_user(authorizer, audit_event, user, password, vec![Step::NoUsers]).await
+    create_user(authorizer, audit_event, user, password, vec![Step::NoUsers])
+        .await
+        .map_err(|error| too_late().unwrap_or(error))
 }
 
 async fn create_user(

@@ -29,8 +29,8 @@ const MAX_ARRIVALS: usize = 100;
 #[derive(Default)]
 pub struct Setup {
     listener: Mutex<Option<Listener>>,
-    /// The administrators who have used a hostname. Only their first request closes the listeners.
-    arrivals: parking_lot::Mutex<VecDeque<Identity>>,
+    /// The administrators' sessions that have used a hostname. Only their first request closes the listeners.
+    arrivals: parking_lot::Mutex<VecDeque<(Identity, Option<String>)>>,
 }
 
 struct Listener {
@@ -58,17 +58,21 @@ impl Setup {
 }
 
 /// Closes the listeners of all managers if `session` proves that a hostname works for an administrator.
-pub(crate) async fn close_on_arrival(dashboard: &Arc<Dashboard>, Session { way, principal, .. }: &Session) {
+pub(crate) async fn close_on_arrival(
+    dashboard: &Arc<Dashboard>,
+    Session { way, principal, signed, .. }: &Session,
+) {
     if *way != AccessMode::Hostname || !principal.may(&Operation::on_all(Verb::Update, Kind::Setting)) {
         return;
     }
     {
+        let session = (principal.identity.clone(), signed.as_ref().map(|it| it.id.clone()));
         let mut arrivals = dashboard.setup.arrivals.lock();
-        if arrivals.contains(&principal.identity) {
+        if arrivals.contains(&session) {
             return;
         }
         arrivals.truncate(MAX_ARRIVALS);
-        arrivals.push_front(principal.identity.clone());
+        arrivals.push_front(session);
     }
     dashboard.setup.close().await;
     api::tell_other_managers(dashboard, &CloseSetup {});

@@ -333,6 +333,13 @@ mod tests {
     }
 
     #[test]
+    fn a_required_variable_is_named_with_its_flag() {
+        let error =
+            load(r#"config.env = {TOKEN = ""}"#, "services: {web: {image: '${TOKEN:?}'}}").unwrap_err();
+        assert!(error.starts_with("compose.yaml:1") && error.ends_with("--set TOKEN=VALUE"), "{error}");
+    }
+
+    #[test]
     fn all_forms_of_env_give_the_same_variables() {
         for env in [
             r#"{A = "${a}", B = 2, C = "${A}-${UNSET:-c}"}"#,

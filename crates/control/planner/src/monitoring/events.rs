@@ -173,8 +173,12 @@ fn deployment(
         None => format!("by {user}"),
     };
     let subject = match release {
-        Some(number) if source.is_some_and(|it| it.spec.is_rollback) => {
-            format!("The rollback of {name} (release {number}) {origin}")
+        // Its source is `release NUMBER: SOURCE`.
+        Some(_) if let Some(rollback) = source.filter(|it| it.spec.is_rollback) => {
+            format!(
+                "The rollback of {name} to {} by {user}",
+                rollback.spec.source.split(':').next().unwrap_or_default()
+            )
         }
         Some(number) => format!("The deployment of release {number} of {name} {origin}"),
         None => format!("A deployment of {name} {origin}"),
@@ -260,7 +264,7 @@ fn update(state: &State, before: Option<&Service>, service: &Service) -> Option<
         UpdateState::Completed => (EventStatus::Succeeded, "was updated"),
         // Only an automatic rollback leaves no previous spec.
         UpdateState::RollbackCompleted if service.previous_spec.is_some() => {
-            (EventStatus::Canceled, "was rolled back")
+            (EventStatus::Succeeded, "was rolled back")
         }
         UpdateState::RollbackCompleted => (EventStatus::Failed, "has failed to update, and was rolled back"),
         UpdateState::Paused | UpdateState::RollbackPaused => (EventStatus::Failed, "has failed to update"),

@@ -18,7 +18,7 @@ impl DesiredRouterState {
     }
 
     fn routes_only(&self, application: &str) -> bool {
-        self.config.dashboard.hostnames.is_empty()
+        !self.config.dashboard.has_names()
             && self.services.values().all(|service| !service.has_routes() || service.belongs_to(application))
     }
 }
@@ -44,7 +44,7 @@ impl HttpIngress {
         let wanted = self.wanted.lock();
         let mut keys = wanted.services.values().flat_map(|service| service.labels.keys());
         let has_native_routes =
-            !wanted.config.dashboard.hostnames.is_empty() || keys.any(|key| key.starts_with("gantry."));
+            wanted.config.dashboard.has_names() || keys.any(|key| key.starts_with("gantry."));
         let taken =
             self.addresses().map(|it| it.port()).filter(|port| has_native_routes && wanted.yields(*port));
         taken.map(|port| format!("a service publishes port {port} (see `gantry service ls`)")).collect()

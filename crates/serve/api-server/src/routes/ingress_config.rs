@@ -66,10 +66,8 @@ async fn check(
 pub(super) fn admit(state: &State, client: Source, resource: &mut RawResource) -> Result<(), ApiError> {
     let mut config = validate(state, client, resource)?;
     let (old, new) = (&state.ingress_config().unwrap_or_default().dashboard, &mut config.dashboard);
-    // Without a certificate, nobody has logged in there.
-    let stored = std::cell::LazyCell::new(|| certificates(state));
-    let was_served = |host: &str| acme::served(&stored, host).is_some();
-    let removed = Vec::from_iter(old.hostnames.iter().filter(|it| !new.owns(it) && was_served(it)).cloned());
+
+    let removed = Vec::from_iter(old.hostnames.iter().filter(|it| !new.owns(it)).cloned());
     new.reserved.extend(removed);
     new.reserved.retain(|host| !new.hostnames.contains(host));
     *resource = resource.with_spec(&config);

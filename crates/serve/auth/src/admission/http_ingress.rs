@@ -5,7 +5,6 @@ use super::Admission;
 use crate::resource::Resource;
 use gantry_http_server::ApiError;
 use gantry_model::http_ingress::{HttpIngressService, all_labels};
-use gantry_model::ingress_config::DashboardConfig;
 use gantry_model::service::{Service, ServiceSpec, UpdateState};
 use gantry_model::team::team_of;
 use gantry_planner::{State, find};
@@ -71,8 +70,7 @@ fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
 
 /// Refuses the hostnames of the dashboard, for which no service gets requests.
 pub(super) fn check_not_dashboard(state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
-    let has_names = |it: &DashboardConfig| !(it.hostnames.is_empty() && it.reserved.is_empty());
-    let Some(config) = state.ingress_config().filter(|it| has_names(&it.dashboard)) else { return Ok(()) };
+    let Some(config) = state.ingress_config().filter(|it| it.dashboard.has_names()) else { return Ok(()) };
     match hosts_of(spec).iter().find(|host| config.dashboard.owns(host)) {
         Some(host) if config.dashboard.has(host) => {
             Err(ApiError::conflict(format!("the dashboard has the hostname {host}. Choose another one")))

@@ -628,7 +628,13 @@ fn check_ports_are_free(
     let binding = |port: &PortConfig| (port.protocol, port.published_port, port.host_ip, port.publish_mode);
     for port in wanted.ports().iter().filter(|port| port.published_port != 0) {
         // A service keeps a port that was reserved later, or else it could not even be scaled.
-        if !existing.into_iter().flat_map(index::published).any(|had| binding(had) == binding(port)) {
+        // Other constraints may take a host-mode port to other nodes.
+        let constraints = &wanted.task_template.placement.constraints;
+        let unmoved = existing.filter(|it| {
+            port.publish_mode != PublishMode::Host
+                || it.spec.task_template.placement.constraints == *constraints
+        });
+        if !unmoved.into_iter().flat_map(index::published).any(|had| binding(had) == binding(port)) {
             reserved_ports::check(state, wanted, port)?;
         }
         if let Some((id, mode)) = state.holder_of(port, existing.map(|existing| &existing.id)) {

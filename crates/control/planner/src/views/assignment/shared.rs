@@ -43,7 +43,7 @@ impl SharedState {
     /// Returns whether the reverse proxy has a service or the dashboard to serve.
     pub fn needs_router(&self) -> bool {
         !self.http_ingress.is_empty()
-            || self.ingress_config.as_ref().is_some_and(|it| !it.dashboard.hostnames.is_empty())
+            || self.ingress_config.as_ref().is_some_and(|it| it.dashboard.has_names())
     }
 }
 

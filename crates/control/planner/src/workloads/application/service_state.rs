@@ -307,6 +307,10 @@ impl ServiceState {
         };
         if is_slow && self.preparing > 0 {
             format!("{state}, {} waiting for the image", self.preparing)
+        } else if self.failure().is_some() {
+            state
+        } else if is_slow && self.is_compose && self.unhealthy > 0 {
+            format!("{state}: it is unhealthy, and by default has a minute to recover")
         } else if is_slow && self.started > running && !self.readiness.is_empty() && !self.is_settled() {
             format!("{state}: {}", self.readiness)
         } else {
@@ -357,7 +361,7 @@ fn readiness(service: &Service) -> String {
             let or = |value: i64, default: i64| if value > 0 { value } else { default };
             let attempts = or(check.interval, 30_000_000_000).saturating_mul(or(check.retries, 3));
             let seconds = (check.start_period.saturating_add(attempts) / 1_000_000_000).max(1);
-            format!("its health check has not passed, and has about {seconds}s in all")
+            format!("its health check has not passed. It counts as unhealthy after about {seconds}s")
         }
         None if ports.is_empty() => String::new(),
         None => format!("nothing is listening on port {} yet", ports.join(", ")),
