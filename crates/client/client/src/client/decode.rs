@@ -13,7 +13,8 @@ const MAX_UNKNOWN_VALUES: usize = 16;
 /// Decodes the response to the request `name`, and checks its required fields.
 ///
 /// Unknown fields are ignored. In Docker's API, so is a field that is null or has an unknown value, such as a
-/// new state, unless it is in a spec: a command could write that back without the setting.
+/// new state. The exceptions are required fields, and the spec of an object that is read for an update: the
+/// command would write that back without the setting.
 pub(super) fn decode<T: DeserializeOwned>(body: &[u8], name: &str, operation: &Operation) -> Result<T> {
     let invalid = |reason: &dyn std::fmt::Display| Error::Answer {
         operation: name.to_owned(),
@@ -27,8 +28,12 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8], name: &str, operation: &O
         return Ok(decoded);
     }
     let (mut document, mut ignored) = (serde_json::from_slice::<Value>(body).map_err(|it| invalid(&it))?, 0);
+    let is_for_update = operation.required_fields.contains(&"Version");
+    let is_strict = |key: &str| is_for_update && key == "Spec";
+    // dockerd sends an empty list of volumes as null.
+    let required = Vec::from_iter(operation.required_fields.iter().copied().filter(|key| *key != "Volumes"));
     if operation.is_docker() {
-        remove(&mut document, &|_, value| value.is_null());
+        remove(&mut document, &required, &is_strict, &|_, value| value.is_null());
     }
     loop {
         let error = match serde_path_to_error::deserialize(&document) {
@@ -37,13 +42,13 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8], name: &str, operation: &O
         };
         let field = error.path().iter().try_fold((None, &document), |(_, parent), segment| match segment {
             Segment::Seq { index } => Some((None, parent.get(index)?)),
-            Segment::Map { key } if !is_spec(key) => Some((Some(key), parent.get(key)?)),
+            Segment::Map { key } if !is_strict(key) => Some((Some(key), parent.get(key)?)),
             _ => None,
         });
         let is_unknown = operation.is_docker() && !error.inner().to_string().starts_with("invalid type");
         match field.map(|(key, value)| (key, value.clone())) {
             Some((Some(key), value)) if is_unknown && !value.is_object() && ignored < MAX_UNKNOWN_VALUES => {
-                remove(&mut document, &|other, it| other == key && *it == value);
+                remove(&mut document, &required, &is_strict, &|other, it| other == key && *it == value);
                 ignored += 1;
             }
             _ => return Err(invalid(&error)),
@@ -62,17 +67,21 @@ fn missing_key<'k>(body: &[u8], required: &[&'k str]) -> Option<&'k str> {
     required.iter().copied().find(|key| objects.iter().any(|keys| !keys.contains_key(*key)))
 }
 
-fn is_spec(key: &str) -> bool {
-    key.ends_with("Spec")
-}
-
-/// Removes fields by their key and value, outside specs.
-fn remove(document: &mut Value, is_meant: &dyn Fn(&str, &Value) -> bool) {
+/// Removes fields by their key and value, except the `required` ones of the outermost objects and what is
+/// below a strict key.
+fn remove(
+    document: &mut Value,
+    required: &[&str],
+    is_strict: &dyn Fn(&str) -> bool,
+    is_meant: &dyn Fn(&str, &Value) -> bool,
+) {
     match document {
-        Value::Array(items) => items.iter_mut().for_each(|item| remove(item, is_meant)),
+        Value::Array(items) => items.iter_mut().for_each(|item| remove(item, required, is_strict, is_meant)),
         Value::Object(fields) => {
-            fields.retain(|key, value| !is_meant(key, value));
-            fields.iter_mut().filter(|(key, _)| !is_spec(key)).for_each(|(_, value)| remove(value, is_meant));
+            fields.retain(|key, value| required.contains(&key.as_str()) || !is_meant(key, value));
+            for (_, value) in fields.iter_mut().filter(|(key, _)| !is_strict(key)) {
+                remove(value, &[], is_strict, is_meant);
+            }
         }
         _ => {}
     }
@@ -82,7 +91,9 @@ fn remove(document: &mut Value, is_meant: &dyn Fn(&str, &Value) -> bool) {
 mod tests {
     use super::*;
     use gantry_endpoints::Endpoint;
-    use gantry_endpoints::docker::{ImportImage, InspectSwarm, ListTasks};
+    use gantry_endpoints::docker::{
+        ImportImage, InspectNode, InspectSwarm, ListTasks, ListVolumes, WaitContainer,
+    };
     use gantry_model::task::{Task, TaskState};
 
     fn tasks(body: &str) -> Result<Vec<Task>, String> {
@@ -114,13 +125,36 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_daemon_adds_is_ignored_outside_specs() {
+    fn what_a_newer_daemon_adds_is_ignored_unless_it_would_be_written_back() {
         let new = r#"{"ID": "a", "New": 1, "Slot": null, "Status": {"State": "dreaming", "Err": "why"}}"#;
         let all =
             tasks(&format!(r#"[{}, {{"ID": "b", "Status": {{"State": "running"}}}}]"#, [new; 40].join(",")))
                 .unwrap();
         assert_eq!((all[39].status.err.as_str(), all[40].status.state), ("why", TaskState::Running));
-        let error = tasks(r#"[{"ID": "a", "Spec": {"RestartPolicy": {"Condition": "new"}}}]"#).unwrap_err();
-        assert!(error.contains("Spec.RestartPolicy.Condition"), "{error}");
+        assert!(tasks(r#"[{"ID": "a", "Spec": {"RestartPolicy": {"Condition": "new"}}}]"#).is_ok());
+        let error = error_of::<InspectNode>(r#"{"ID": "a", "Version": {}, "Spec": {"Availability": "new"}}"#);
+        assert!(error.contains("Spec.Availability"), "{error}");
+    }
+
+    fn error_of<E: crate::client::TypedEndpoint>(body: &str) -> String {
+        decode::<gantry_endpoints::Output<E>>(body.as_bytes(), "", E::OPERATION).err().unwrap().sentence()
+    }
+
+    #[test]
+    fn a_required_field_never_gets_its_default() {
+        assert!(error_of::<InspectNode>(r#"{"ID": "a", "Version": {}, "Spec": null}"#).contains("Spec"));
+        for code in ["null", "18446744073709551615"] {
+            assert!(
+                error_of::<WaitContainer>(&format!(r#"{{"StatusCode": {code}}}"#)).contains("StatusCode")
+            );
+        }
+        assert!(
+            decode::<gantry_endpoints::Output<ListVolumes>>(
+                br#"{"Volumes": null}"#,
+                "",
+                ListVolumes::OPERATION
+            )
+            .is_ok()
+        );
     }
 }
