@@ -116,7 +116,11 @@ fn over_ssh(nodes: &Nodes) {
         "compose.yaml",
         "name: bound\nservices: {web: {image: 'sample:1', volumes: ['./shop/www:/www']}}",
     );
-    for command in [&run, "gantry up --dry-run"] {
+    let service = format!(
+        "gantry service create -d --replicas 0 --mount type=bind,src=$PWD/missing,dst=/www {}",
+        image(nodes)
+    );
+    for command in [&run, &service, "gantry up --dry-run"] {
         let warnings = home.try_run(command).err;
         assert_eq!(warnings.matches("is not copied to the server").count(), 1, "{warnings}");
     }

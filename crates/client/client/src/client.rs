@@ -209,6 +209,11 @@ impl Client {
         self.version.get_or_try_init(negotiate).await.map(String::as_str)
     }
 
+    /// Returns whether the negotiated API version is `version` or a later one.
+    pub async fn supports(&self, version: &str) -> Result<bool> {
+        Ok(older(version, self.version().await?) == version)
+    }
+
     async fn target(&self, call: &Call) -> Result<String> {
         let prefix = if call.is_versioned { format!("/v{}", self.version().await?) } else { String::new() };
         Ok(format!("{prefix}{}", call.request.target()))
@@ -317,7 +322,7 @@ impl Client {
                 ))
             }
             (Host::Ssh(_), Error::Http { operation, source }) if source.is_parse() => Error::Stream(format!(
-                "{operation}: {} answered with other text than a response. Check that `ssh` can log in, and that \
+                "{operation}: {} sent text that is not an HTTP response. Check that `ssh` can log in, and that \
                  the user's shell prints nothing when it starts",
                 self.host
             )),

@@ -71,10 +71,7 @@ impl Context {
     pub fn check_bind_source(&self, source: &str) {
         let own = [std::env::home_dir(), std::env::current_dir().ok()];
         let (path, mut own) = (std::path::Path::new(source), own.iter().flatten());
-        if !self.client.is_local()
-            && own.any(|dir| dir.parent().is_some() && path.starts_with(dir))
-            && path.exists()
-        {
+        if !self.client.is_local() && own.any(|dir| dir.parent().is_some() && path.starts_with(dir)) {
             self.warn(format!(
                 "{source} is not copied to the server. The container gets the server's own {source}, which may \
                  be empty. Put the files into the image, or use `gantry cp`, a config or `gantry compose watch`"

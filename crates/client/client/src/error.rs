@@ -189,6 +189,11 @@ impl Error {
         matches!(self.innermost(), Error::Daemon { status: 404, .. })
     }
 
+    /// Returns whether the daemon does not have the endpoint, as dockerd does for those under `/gantry`.
+    pub fn is_unknown_endpoint(&self) -> bool {
+        matches!(self.innermost(), Error::Daemon { status: 404, message, .. } if message == "page not found")
+    }
+
     /// Returns whether the error indicates a missing image that could be pulled. If the response has no error
     /// kind, any 404 is treated as a missing image, as the Docker CLI does.
     pub fn is_missing_image(&self) -> bool {
@@ -235,7 +240,7 @@ impl Error {
                 Some("check --tlscacert, --tlscert and --tlskey, and make sure that the daemon's certificate is valid for this address".to_owned())
             }
             Error::Connect { .. } => Some(
-                "is the daemon running? Start it with `systemctl start gantry` or `gantry daemon`, or specify another address with -H or GANTRY_HOST".to_owned(),
+                "is the daemon running? Start it with `systemctl start gantry` or `gantry daemon`, or use another server with `gantry connect USER@HOST`, -H or GANTRY_HOST".to_owned(),
             ),
             Error::Http { source, .. } if source.is_parse() => Some("if the daemon uses TLS on this address, add --tlsverify".to_owned()),
             Error::Daemon { kind: Some(kind), .. } => hint(*kind).map(str::to_owned),

@@ -3,6 +3,7 @@
 use super::project::{self, key};
 use crate::context::Context;
 use crate::error::Result;
+use gantry_client::host::Host;
 use gantry_endpoints::applications::{IngressRoute, ListRoutes};
 use gantry_endpoints::docker::GetInfo;
 use gantry_model::service::{PortConfig, PublishMode, Service};
@@ -21,7 +22,12 @@ pub async fn host(context: &Context) -> Result<String> {
     let called = std::env::var("SSH_CONNECTION").unwrap_or_default();
     let called = called.split(' ').nth(2).filter(|address| !address.is_empty());
     let known = Some(info.swarm.node_addr.as_str()).filter(|address| !address.is_empty());
-    Ok(bracketed(known.or(called).unwrap_or("localhost")))
+    let dialed = match context.client.host() {
+        Host::Ssh(ssh) => ssh.hostname(),
+        Host::Tcp { name, .. } => name,
+        Host::Unix(_) => called.unwrap_or("localhost"),
+    };
+    Ok(bracketed(known.unwrap_or(dialed)))
 }
 
 fn bracketed(host: &str) -> String {

@@ -73,7 +73,7 @@ pub async fn follow(
         report.show(&status);
         is_last(status.state).then_some(status)
     });
-    last.await.map_err(|error| match error.is_not_found() {
+    last.await.map_err(|error| match error.is_not_found() && !error.is_unknown_endpoint() {
         true => Error::Stream(format!("{type} {name} was canceled, or its object was removed")),
         false => error,
     })

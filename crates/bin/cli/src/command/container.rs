@@ -20,7 +20,7 @@ pub mod update;
 use crate::command::each::{call_each, each};
 use crate::command::{inspect, prune};
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::table;
 use clap::{Args, Subcommand};
 use gantry_endpoints::docker::{
@@ -188,8 +188,15 @@ impl Shortcut {
             Self::Unpause(it) => call_each(&it.containers, |id| UnpauseContainer { id }, context).await,
             Self::Update(arguments) => update::run(arguments, context).await,
             Self::Wait(it) => {
-                let wait = |id: &str| context.client.call(WaitContainer { id: id.into(), condition: None });
-                each(&it.containers, async |id| Ok(Some(wait(id).await?.status_code.to_string()))).await
+                let wait = async |id: &str| {
+                    let status =
+                        context.client.call(WaitContainer { id: id.into(), condition: None }).await?;
+                    match status.error.filter(|error| !error.message.is_empty()) {
+                        Some(error) => Err(Error::Stream(error.message)),
+                        None => Ok(Some(status.status_code.to_string())),
+                    }
+                };
+                each(&it.containers, wait).await
             }
         }
     }

@@ -139,6 +139,13 @@ async fn run(common: Common, objects: &str, steps: &[Step], context: &Context) -
             "the \"until\" filter is not supported for volumes. Use a label filter instead",
         ));
     }
+    let is_for_anonymous = steps.iter().any(|step| matches!(step, Step::Volumes { all: false }));
+    if is_for_anonymous && !context.client.supports("1.42").await? {
+        return Err(Error::invalid(
+            "before API version 1.42, the daemon also prunes named volumes. To remove all unused volumes, run \
+             `gantry volume prune --all`",
+        ));
+    }
     let question = format!("WARNING! This will remove{objects}\nAre you sure you want to continue?");
     if !common.force && !prompt::confirmed(&question)? {
         println!("Total reclaimed space: 0B");
@@ -173,7 +180,8 @@ async fn prune(
             ("Deleted Networks:", client.call(PruneNetworks { filters }).await?.networks_deleted, 0)
         }
         Step::Volumes { all } => {
-            if *all {
+            // Older daemons always prune all volumes, and refuse the filter.
+            if *all && client.supports("1.42").await? {
                 filters.add("all", "true");
             }
             let pruned = client.call(PruneVolumes { filters }).await?;

@@ -132,7 +132,7 @@ impl Store {
     pub fn read(&self, name: &str) -> Result<Entry> {
         if !self.has(name) {
             return Err(Error::invalid(format!(
-                "context {name:?}: context not found in {}",
+                "context {name:?}: context not found in {}. Run `gantry context ls` to list the contexts",
                 self.0.display()
             )));
         }

@@ -14,6 +14,8 @@ enum Answer {
     Plain(u16, &'static str),
     /// A connection upgrade followed by these bytes.
     Upgrade(Vec<u8>),
+    /// A complete response.
+    Raw(&'static str),
 }
 
 /// A mock daemon that serves canned responses and records requests.
@@ -83,6 +85,7 @@ fn serve(mut stream: UnixStream, table: &HashMap<&'static str, Answer>, log: &Mu
             [head.as_bytes(), bytes].concat()
         }
         Some(Answer::Plain(status, body)) => plain(*status, body),
+        Some(Answer::Raw(response)) => response.as_bytes().to_vec(),
         None if path == "/_ping" => plain(200, "OK"),
         None => plain(404, r#"{"message":"No such container: x"}"#),
     };
@@ -250,6 +253,42 @@ fn only_volume_prune_removes_named_volumes() {
     assert_eq!(daemon.run(&["volume", "prune", "--all", "--force"]), ExitCode::SUCCESS);
     let requests = daemon.asked().into_iter().filter(|it| it.starts_with("POST /volumes/prune"));
     assert_eq!(Vec::from_iter(requests.map(|it| it.contains("all"))), [false, true]);
+}
+
+#[test]
+fn a_daemon_that_would_prune_named_volumes_is_not_asked_for_anonymous_ones() {
+    let ping = Answer::Raw("HTTP/1.1 200 OK\r\nApi-Version: 1.41\r\nContent-Length: 0\r\n\r\n");
+    let daemon = ScriptedDaemon::start(&[
+        ("GET /_ping", ping),
+        ("POST /v1.41/volumes/prune", Answer::Plain(200, "{}")),
+    ]);
+    assert_eq!(daemon.run(&["volume", "prune", "--force"]), ExitCode::FAILURE);
+    assert_eq!(daemon.asked(), ["GET /_ping"]);
+    assert_eq!(daemon.run(&["volume", "prune", "--all", "--force"]), ExitCode::SUCCESS);
+}
+
+#[test]
+fn wait_fails_if_the_daemon_could_not_wait() {
+    let status = Answer::Plain(200, r#"{"StatusCode": 0, "Error": {"Message": "no exit status"}}"#);
+    assert_eq!(
+        ScriptedDaemon::start(&[("POST /containers/a/wait", status)]).run(&["wait", "a"]),
+        ExitCode::FAILURE
+    );
+}
+
+#[test]
+fn swarm_commands_do_without_the_endpoints_that_dockerd_lacks() {
+    let unknown = Answer::Plain(404, r#"{"message": "page not found"}"#);
+    let daemon = ScriptedDaemon::start(&[
+        ("GET /swarm", Answer::Plain(200, r#"{"Version": {}, "Spec": {}, "JoinTokens": {}}"#)),
+        ("POST /swarm/update", Answer::Plain(200, "")),
+        ("GET /gantry/operations/ca-rotation/default", unknown.clone()),
+        ("GET /services/web", Answer::Plain(200, r#"{"ID": "s", "Version": {}, "Spec": {}}"#)),
+        ("GET /gantry/logs", unknown),
+        ("GET /services/s/logs", Answer::Plain(200, "")),
+    ]);
+    assert_eq!(daemon.run(&["swarm", "ca", "--rotate", "--quiet"]), ExitCode::SUCCESS);
+    assert_eq!(daemon.run(&["service", "logs", "--raw", "web"]), ExitCode::SUCCESS, "{:?}", daemon.asked());
 }
 
 #[test]

@@ -102,6 +102,7 @@ pub async fn create(mut spec: ServiceSpec, arguments: &Arguments, context: &Cont
     if let Some(container) = &mut spec.task_template.container_spec {
         container.secrets = files::secrets(&arguments.secret, context).await?;
         container.configs = files::configs(&arguments.config, context).await?;
+        container.mounts.iter().for_each(|mount| context.check_bind_source(&mount.source));
     }
     if !arguments.settings.no_resolve_image {
         resolve::pin(&mut spec, context).await?;
@@ -119,11 +120,13 @@ pub async fn create(mut spec: ServiceSpec, arguments: &Arguments, context: &Cont
     converge::wait(id, arguments.settings.quiet, context).await
 }
 
-fn mode(text: &str) -> Result<ServiceMode> {
+fn mode(text: &str, replicas: u64) -> Result<ServiceMode> {
     Ok(match text {
-        "replicated" => ServiceMode::Replicated { replicas: 1 },
+        "replicated" => ServiceMode::Replicated { replicas },
         "global" => ServiceMode::Global,
-        "replicated-job" => ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
+        "replicated-job" => {
+            ServiceMode::ReplicatedJob { max_concurrent: replicas, total_completions: replicas }
+        }
         "global-job" => ServiceMode::GlobalJob,
         other => {
             return Err(Error::invalid(format!(
@@ -217,7 +220,7 @@ pub fn spec(arguments: &Arguments) -> Result<ServiceSpec> {
     let mut spec = ServiceSpec {
         name: arguments.name.clone(),
         labels: syntax::map(&arguments.label),
-        mode: mode(&arguments.mode)?,
+        mode: mode(&arguments.mode, arguments.settings.replicas.unwrap_or(1))?,
         endpoint_spec: Some(EndpointSpec {
             mode: Some(EndpointMode::VirtualIp),
             ports: all(&arguments.publish, port::service_ports)?.into_iter().flatten().collect(),
@@ -247,7 +250,17 @@ mod tests {
     }
 
     #[test]
-    fn the_flags_of_the_issue_reach_the_specification() {
+    fn a_job_runs_all_replicas_at_once_by_default() {
+        let mode = |flags| made(&format!("--mode replicated-job --replicas 3 {flags} img")).unwrap().mode;
+        assert_eq!(mode(""), ServiceMode::ReplicatedJob { max_concurrent: 3, total_completions: 3 });
+        assert_eq!(
+            mode("--max-concurrent 2"),
+            ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 3 }
+        );
+    }
+
+    #[test]
+    fn the_flags_reach_the_spec() {
         let spec = made(
             "--name web --replicas 6 -p 8080:80 --network name=net,alias=w --constraint node.role==worker \
              --placement-pref spread=node.labels.zone --limit-memory 64m --reserve-cpu .5 -e A=1 --mount type=tmpfs,dst=/t \

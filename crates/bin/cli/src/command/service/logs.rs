@@ -72,7 +72,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let reference = if selection.is_all() { &service.spec.name } else { service.id.as_str() };
     // The ends of a month's containers are not what `--tail` asks for.
     let is_all = selection.is_all() || selection.tail.parse::<usize>().is_err();
-    search(reference, is_all, &arguments, context).await
+    match search(reference, is_all, &arguments, context).await {
+        Err(error) if error.is_unknown_endpoint() => {
+            stream(Source::Service(&service), &arguments, context).await
+        }
+        result => result,
+    }
 }
 
 async fn search(service: &str, all: bool, arguments: &Arguments, context: &Context) -> Result<()> {

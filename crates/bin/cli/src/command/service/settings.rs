@@ -93,7 +93,7 @@ pub struct Settings {
     read_only: Option<bool>,
     /// Number of tasks
     #[arg(long)]
-    replicas: Option<u64>,
+    pub(super) replicas: Option<u64>,
     /// Maximum number of tasks per node (default 0 = unlimited)
     #[arg(long)]
     replicas_max_per_node: Option<u64>,

@@ -160,6 +160,9 @@ pub async fn update(
     let mut spec = current.spec.clone();
     apply(arguments, &mut spec)?;
     more(&mut spec).await?;
+    for text in &arguments.mount_add {
+        context.check_bind_source(&mount::parse(text)?.source);
+    }
     if let Some(container) = &mut spec.task_template.container_spec {
         if current.spec.task_template.image() != container.image {
             container.image_id.clear();

@@ -31,7 +31,15 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         if arguments.detach {
             return Ok(());
         }
-        operation::wait(OperationType::CaRotation, DEFAULT_NAME, &context.quiet(arguments.quiet)).await?;
+        match operation::wait(OperationType::CaRotation, DEFAULT_NAME, &context.quiet(arguments.quiet)).await
+        {
+            Err(error) if error.is_unknown_endpoint() => {
+                while context.client.call(InspectSwarm {}).await?.cluster.root_rotation_in_progress {
+                    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+                }
+            }
+            ended => drop(ended?),
+        }
     }
     table::line(context.client.call(InspectSwarm {}).await?.cluster.tls_info.trust_root.trim_end());
     Ok(())

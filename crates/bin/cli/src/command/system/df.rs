@@ -101,8 +101,10 @@ fn summary(usage: &DiskUsage) -> List {
         push(kind, all.len(), all.len() - idle().count(), size, percent(idle().map(|it| it.1).sum(), size));
     }
     let cache = usage.build_cache.as_deref().unwrap_or_default();
-    let size: i64 = cache.iter().map(|it| it.size).sum();
-    push("Build Cache", cache.len(), cache.iter().filter(|it| it.in_use).count(), size, units::size(size));
+    // Shared records are already counted as images.
+    let own = || cache.iter().filter(|it| !it.shared);
+    let (size, idle) = (own().map(|it| it.size).sum(), own().filter(|it| !it.in_use).map(|it| it.size).sum());
+    push("Build Cache", cache.len(), cache.iter().filter(|it| it.in_use).count(), size, units::size(idle));
     list
 }
 
@@ -223,9 +225,11 @@ mod tests {
     #[test]
     fn the_summary_counts_what_is_in_use() {
         let usage = json!({"LayersSize": 1000, "Images": [{"Containers": 1, "Size": 400}, {"Containers": 0, "Size": 600}],
-            "Containers": [{"State": "running", "SizeRw": 10}, {"State": "exited", "SizeRw": 30}], "Volumes": null});
+            "Containers": [{"State": "running", "SizeRw": 10}, {"State": "exited", "SizeRw": 30}], "Volumes": null,
+            "BuildCache": [{"Size": 5}, {"Size": 2, "InUse": true}, {"Size": 400, "Shared": true}]});
         let text = summary(&serde_json::from_value(usage).unwrap()).render(&ListOptions::default()).unwrap();
         assert!(text.contains("Images          2         1         1kB       600B (60%)"), "{text}");
         assert!(text.contains("30B (75%)"), "{text}");
+        assert!(text.contains("Build Cache     3         1         7B        5B"), "{text}");
     }
 }
