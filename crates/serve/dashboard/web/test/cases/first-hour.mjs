@@ -84,7 +84,7 @@ export async function firstColleague(page) {
   const slack = createServer(async (request, response) => {
     const body = await text(request);
     response.end("ok");
-    if (body.includes("release 3")) resolve(body);
+    if (body.includes("The rollback of shop to release 1 by carol has succeeded")) resolve(body);
   });
   await new Promise((done) => slack.unref().listen(0, env.OUTSIDE, done));
   await logIn(page, "ada");
