@@ -224,6 +224,16 @@ impl Client {
         self.call_with_auth(endpoint, None).await
     }
 
+    /// Reads an object in order to write its spec back. An unknown value in the spec is an error, because the
+    /// update would drop the setting.
+    pub async fn read_for_update<E: TypedEndpoint>(&self, endpoint: E) -> Result<Output<E>> {
+        let call = Call::from(endpoint);
+        let name = call.name();
+        let body = self.send(call).await?.into_body().collect().await;
+        let body = body.map_err(|source| Error::Http { operation: name.clone(), source })?;
+        decode::decode_except(&body.to_bytes(), &name, E::OPERATION, &|key| key == "Spec")
+    }
+
     /// Returns the resources of a kind that match the `name=value` filters.
     pub async fn resources(&self, kind: &str, filters: &[String]) -> Result<Vec<RawResource>> {
         self.call(ListResources { kind: kind.into(), filters: parse_filters(filters)?, watch: false }).await

@@ -155,9 +155,7 @@ async fn run(common: Common, objects: &str, steps: &[Step], context: &Context) -
     for step in steps {
         let (head, names, size) = prune(step, parse_filters(&common.filter)?, &context.client).await?;
         reclaimed += size.cast_signed();
-        if let Some(names) = names.filter(|names| !names.is_empty()) {
-            table::out(&format!("{head}\n{}\n\n", names.join("\n")));
-        }
+        table::out(&report(head, &names.unwrap_or_default()));
     }
     if !matches!(steps, [Step::Networks]) {
         table::line(&format!("Total reclaimed space: {}", units::size4(reclaimed)));
@@ -190,23 +188,25 @@ async fn prune(
         Step::Images { all } => {
             filters.add("dangling", &(!*all).to_string());
             let pruned = client.call(PruneImages { filters }).await?;
-            let line = |it: ImageDeleted| {
-                it.untagged.map_or_else(
-                    || format!("deleted: {}", it.deleted.unwrap_or_default()),
-                    |name| format!("untagged: {name}"),
-                )
-            };
-            (
-                "Deleted Images:",
-                pruned.images_deleted.map(|all| all.into_iter().map(line).collect()),
-                pruned.space_reclaimed,
-            )
+            let lines = pruned.images_deleted.map(|all| all.into_iter().map(image_line).collect());
+            ("Deleted Images:", lines, pruned.space_reclaimed)
         }
         Step::BuildCache { all, room } => {
             let pruned = client.call(build_cache(*all, room, filters)?).await?;
             ("Deleted build cache objects:", pruned.caches_deleted, pruned.space_reclaimed)
         }
     })
+}
+
+fn report(head: &str, names: &[String]) -> String {
+    if names.is_empty() { String::new() } else { format!("{head}\n{}\n\n", names.join("\n")) }
+}
+
+fn image_line(image: ImageDeleted) -> String {
+    match image.untagged {
+        Some(name) => format!("untagged: {name}"),
+        None => format!("deleted: {}", image.deleted.unwrap_or_default()),
+    }
 }
 
 fn build_cache(all: bool, room: &CacheLimits, filters: Filters) -> Result<PruneBuildCache> {
@@ -224,6 +224,17 @@ fn build_cache(all: bool, room: &CacheLimits, filters: Filters) -> Result<PruneB
 mod tests {
     use super::*;
     use gantry_endpoints::Endpoint;
+
+    #[test]
+    fn the_report_lists_what_was_removed() {
+        let images: [ImageDeleted; 2] =
+            serde_json::from_str(r#"[{"Untagged": "a:1"}, {"Deleted": "sha256:1"}]"#).unwrap();
+        assert_eq!(
+            report("Deleted Images:", &images.map(image_line)),
+            "Deleted Images:\nuntagged: a:1\ndeleted: sha256:1\n\n"
+        );
+        assert_eq!(report("Deleted Networks:", &[]), "");
+    }
 
     #[test]
     fn the_build_cache_keeps_some_storage() {

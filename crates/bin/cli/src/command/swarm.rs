@@ -57,7 +57,7 @@ pub enum Swarm {
 
 /// Returns an update of the cluster that changes nothing.
 async fn read_update(context: &Context) -> Result<UpdateSwarm> {
-    let cluster = context.client.call(InspectSwarm {}).await?.cluster;
+    let cluster = context.client.read_for_update(InspectSwarm {}).await?.cluster;
     Ok(UpdateSwarm { version: Some(cluster.version.index), body: cluster.spec, ..Default::default() })
 }
 

@@ -81,8 +81,18 @@ impl Volume {
     }
 }
 
+/// The part of a `volume` resource that commands read. Unlike the resource's own type, it allows the fields
+/// of a newer daemon.
+#[derive(serde::Deserialize)]
+struct Binding {
+    #[serde(rename = "NodeID")]
+    node_id: gantry_model::id::NodeId,
+    #[serde(rename = "Provisional", default)]
+    provisional: bool,
+}
+
 /// Returns where a `volume` resource binds its volume to.
-fn binding(record: &gantry_resources::RawResource) -> Result<gantry_resources::volume::Volume> {
+fn binding(record: &gantry_resources::RawResource) -> Result<Binding> {
     let invalid = |error| {
         crate::error::Error::Stream(format!(
             "cannot read the record of volume {}: {error}",

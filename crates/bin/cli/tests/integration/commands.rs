@@ -198,8 +198,8 @@ fn a_broken_daemon_is_an_error_and_never_a_panic() {
     assert_eq!(daemon.run(&["images"]), ExitCode::from(1));
     assert_eq!(daemon.run(&["network", "ls"]), ExitCode::from(1));
     assert_eq!(daemon.run(&["volume", "ls"]), ExitCode::from(1));
-    assert_eq!(daemon.run(&["info"]), ExitCode::SUCCESS);
-    assert_eq!(daemon.run(&["info", "--format", "json"]), ExitCode::SUCCESS);
+    assert_eq!(daemon.run(&["info"]), ExitCode::from(1));
+    assert_eq!(daemon.run(&["info", "--format", "json"]), ExitCode::from(1));
     assert_eq!(daemon.run(&["info", "--format", "{{.ID}}"]), ExitCode::from(1));
     assert_eq!(daemon.run(&["version"]), ExitCode::from(1));
     assert_eq!(daemon.run(&["attach", "x"]), ExitCode::from(1));

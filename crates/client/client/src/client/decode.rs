@@ -13,27 +13,35 @@ const MAX_UNKNOWN_VALUES: usize = 16;
 /// Decodes the response to the request `name`, and checks its required fields.
 ///
 /// Unknown fields are ignored. In Docker's API, so is a field that is null or has an unknown value, such as a
-/// new state. The exceptions are required fields, and the spec of an object that is read for an update: the
-/// command would write that back without the setting.
+/// new state, unless it is required.
 pub(super) fn decode<T: DeserializeOwned>(body: &[u8], name: &str, operation: &Operation) -> Result<T> {
+    decode_except(body, name, operation, &|_| false)
+}
+
+/// Like [`decode`], but ignores no value below a key that `is_strict` accepts.
+pub(super) fn decode_except<T: DeserializeOwned>(
+    body: &[u8],
+    name: &str,
+    operation: &Operation,
+    is_strict: &dyn Fn(&str) -> bool,
+) -> Result<T> {
     let invalid = |reason: &dyn std::fmt::Display| Error::Answer {
         operation: name.to_owned(),
         source: serde_json::Error::custom(reason),
     };
     let body = if body.trim_ascii().is_empty() { b"null" } else { body.trim_ascii() };
-    if let Some(key) = missing_key(body, operation.required_fields) {
+    if let Some(key) = missing_key(body, operation) {
         return Err(invalid(&format!("missing field `{key}`")));
     }
     if let Ok(decoded) = serde_json::from_slice(body) {
         return Ok(decoded);
     }
     let (mut document, mut ignored) = (serde_json::from_slice::<Value>(body).map_err(|it| invalid(&it))?, 0);
-    let is_for_update = operation.required_fields.contains(&"Version");
-    let is_strict = |key: &str| is_for_update && key == "Spec";
+
     // dockerd sends an empty list of volumes as null.
     let required = Vec::from_iter(operation.required_fields.iter().copied().filter(|key| *key != "Volumes"));
     if operation.is_docker() {
-        remove(&mut document, &required, &is_strict, &|_, value| value.is_null());
+        remove(&mut document, &required, is_strict, &|_, value| value.is_null());
     }
     loop {
         let error = match serde_path_to_error::deserialize(&document) {
@@ -45,10 +53,15 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8], name: &str, operation: &O
             Segment::Map { key } if !is_strict(key) => Some((Some(key), parent.get(key)?)),
             _ => None,
         });
-        let is_unknown = operation.is_docker() && !error.inner().to_string().starts_with("invalid type");
+        let reason = error.inner().to_string();
+        let is_unknown = |value: &Value| {
+            operation.is_docker()
+                && (reason.starts_with("unknown variant")
+                    || !reason.starts_with("invalid type") && !value.is_object())
+        };
         match field.map(|(key, value)| (key, value.clone())) {
-            Some((Some(key), value)) if is_unknown && !value.is_object() && ignored < MAX_UNKNOWN_VALUES => {
-                remove(&mut document, &required, &is_strict, &|other, it| other == key && *it == value);
+            Some((Some(key), value)) if is_unknown(&value) && ignored < MAX_UNKNOWN_VALUES => {
+                remove(&mut document, &required, is_strict, &|other, it| other == key && *it == value);
                 ignored += 1;
             }
             _ => return Err(invalid(&error)),
@@ -56,11 +69,14 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8], name: &str, operation: &O
     }
 }
 
-fn missing_key<'k>(body: &[u8], required: &[&'k str]) -> Option<&'k str> {
+fn missing_key(body: &[u8], operation: &Operation) -> Option<&'static str> {
     type Keys = BTreeMap<String, IgnoredAny>;
+    let required = operation.required_fields;
     // Other errors are reported when the body is decoded.
     let objects: Vec<Keys> = match body.first() {
         _ if required.is_empty() => return None,
+        // serde would read an array as the fields of a struct.
+        Some(b'[') if !operation.id.starts_with("List") => return required.first().copied(),
         Some(b'[') => serde_json::from_slice(body).ok()?,
         _ => vec![serde_json::from_slice(body).ok()?],
     };
@@ -131,18 +147,23 @@ mod tests {
             tasks(&format!(r#"[{}, {{"ID": "b", "Status": {{"State": "running"}}}}]"#, [new; 40].join(",")))
                 .unwrap();
         assert_eq!((all[39].status.err.as_str(), all[40].status.state), ("why", TaskState::Running));
+        assert!(tasks(r#"[{"ID": "a", "Status": {"GantryPendingCause": {"New": 5}}}]"#).is_ok());
         assert!(tasks(r#"[{"ID": "a", "Spec": {"RestartPolicy": {"Condition": "new"}}}]"#).is_ok());
         let error = error_of::<InspectNode>(r#"{"ID": "a", "Version": {}, "Spec": {"Availability": "new"}}"#);
         assert!(error.contains("Spec.Availability"), "{error}");
     }
 
     fn error_of<E: crate::client::TypedEndpoint>(body: &str) -> String {
-        decode::<gantry_endpoints::Output<E>>(body.as_bytes(), "", E::OPERATION).err().unwrap().sentence()
+        decode_except::<gantry_endpoints::Output<E>>(body.as_bytes(), "", E::OPERATION, &|key| key == "Spec")
+            .err()
+            .unwrap()
+            .sentence()
     }
 
     #[test]
     fn a_required_field_never_gets_its_default() {
         assert!(error_of::<InspectNode>(r#"{"ID": "a", "Version": {}, "Spec": null}"#).contains("Spec"));
+        assert!(error_of::<WaitContainer>("[]").contains("StatusCode"));
         for code in ["null", "18446744073709551615"] {
             assert!(
                 error_of::<WaitContainer>(&format!(r#"{{"StatusCode": {code}}}"#)).contains("StatusCode")

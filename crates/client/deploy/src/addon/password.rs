@@ -73,7 +73,7 @@ async fn update_clients(name: &str, context: &Context) -> Result<()> {
     };
     for client in outdated(inspect(name, context).await?) {
         let Service { mut spec, version, .. } =
-            context.client.call(InspectService { id: client.clone() }).await?;
+            context.client.read_for_update(InspectService { id: client.clone() }).await?;
         // An update would run a job again.
         if spec.mode.is_job() {
             continue;

@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{syntax, table};
 use clap::Args;
-use gantry_endpoints::docker::{ListTasks, UpdateNode};
+use gantry_endpoints::docker::{InspectNode, ListTasks, UpdateNode};
 use gantry_endpoints::resources::ListBoundVolumes;
 use gantry_model::node::{Availability, Node, NodeRole, NodeSpec};
 use gantry_model::task::Task;
@@ -152,7 +152,8 @@ pub async fn change(
     context: &Context,
     operation: impl Fn(&mut NodeSpec) -> Result<()>,
 ) -> Result<()> {
-    let Node { id, version, mut spec, .. } = inspect::node(node, context).await?;
+    let request = InspectNode { id: inspect::node_reference(node, context).await? };
+    let Node { id, version, mut spec, .. } = context.client.read_for_update(request).await?;
     operation(&mut spec)?;
     context.client.call(UpdateNode { id: id.to_string(), version: Some(version.index), body: spec }).await
 }

@@ -50,7 +50,7 @@ pub async fn abort(Arguments { detach, quiet, service }: Arguments, context: &Co
 
 /// Rolls a service back to its previous spec.
 pub async fn rollback(arguments: Arguments, context: &Context) -> Result<()> {
-    let service = context.client.call(InspectService { id: arguments.service.clone() }).await?;
+    let service = context.client.read_for_update(InspectService { id: arguments.service.clone() }).await?;
     send(UpdateService { rollback: Some("previous".into()), ..request(&service) }, None, context).await?;
     table::line(&arguments.service);
     if arguments.detach {

@@ -53,7 +53,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 async fn scale(name: &str, count: u64, context: &Context) -> Result<String> {
-    let mut update = request(&context.client.call(InspectService { id: name.into() }).await?);
+    let mut update = request(&context.client.read_for_update(InspectService { id: name.into() }).await?);
     match &mut update.body.mode {
         ServiceMode::Replicated { replicas } => *replicas = count,
         ServiceMode::ReplicatedJob { total_completions, .. } => *total_completions = count,

@@ -156,7 +156,7 @@ pub async fn update(
     more: impl AsyncFnOnce(&mut ServiceSpec) -> Result<()>,
     context: &Context,
 ) -> Result<()> {
-    let current = context.client.call(InspectService { id: arguments.service.clone() }).await?;
+    let current = context.client.read_for_update(InspectService { id: arguments.service.clone() }).await?;
     let mut spec = current.spec.clone();
     apply(arguments, &mut spec)?;
     more(&mut spec).await?;
