@@ -7,7 +7,7 @@ use crate::table;
 use gantry_deploy::project::settled;
 use gantry_endpoints::docker::{InspectNode, InspectService, ListNodes, ListTasks};
 use gantry_model::node::{Availability, Node, NodeState};
-use gantry_model::service::{Service, ServiceMode, UpdateState, UpdateStatus};
+use gantry_model::service::{Service, ServiceMode, UpdateStatus};
 use gantry_model::task::{Task, TaskState};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use std::collections::BTreeMap;
@@ -84,18 +84,24 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
             table::line(service.update_status.as_ref().map_or("", |it| &it.message));
             return Ok(());
         }
-        let update = Update::from_service(&service);
-        if let Some(message) = update.failure() {
+        let update = service.update_status.as_ref();
+        if let Some(message) = update.and_then(failure) {
             view.finish();
             return Err(Error::Stream(message));
         }
-        if progress.converged() && !update.running() && !has_stopping_writer(&tasks, context).await {
-            let monitor = monitor(&service, &update, &progress);
+        if progress.converged()
+            && update.is_none_or(|it| it.state.is_completed())
+            && !has_stopping_writer(&tasks, context).await
+        {
+            let monitor = monitor(&service, &progress);
             let since = *stable_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= monitor {
                 settled(context).await?;
                 view.verified(&service.spec.name);
-                return update.outcome();
+                if let Some(update) = update.filter(|it| it.state.is_rollback()) {
+                    table::line(&format!("rollback: {}", update.message));
+                }
+                return Ok(());
             }
             let remaining = monitor.saturating_sub(since.elapsed());
             view.verifying(remaining);
@@ -131,8 +137,8 @@ async fn has_stopping_writer(tasks: &[Task], context: &Context) -> bool {
 ///
 /// Returns zero for a job. Also returns zero after an update, because the update itself has already monitored
 /// the tasks.
-fn monitor(service: &Service, update: &Update, progress: &Progress) -> Duration {
-    if progress.job || progress.wanted == 0 || matches!(update, Update::Ended { .. }) {
+fn monitor(service: &Service, progress: &Progress) -> Duration {
+    if progress.job || progress.wanted == 0 || service.update_status.is_some() {
         return Duration::ZERO;
     }
     match service.spec.update_config.as_ref().map_or(0, |it| it.monitor) {
@@ -141,46 +147,10 @@ fn monitor(service: &Service, update: &Update, progress: &Progress) -> Duration 
     }
 }
 
-/// The state of a service's last update.
-#[derive(Debug, PartialEq, Eq)]
-enum Update {
-    None,
-    Running,
-    Paused(String),
-    Ended { rolled_back: bool, message: String },
-}
-
-impl Update {
-    fn from_service(service: &Service) -> Update {
-        let Some(UpdateStatus { state, message, .. }) = service.update_status.clone() else {
-            return Update::None;
-        };
-        match state {
-            UpdateState::Updating | UpdateState::RollbackStarted => Update::Running,
-            UpdateState::Paused => Update::Paused(format!("service update paused: {message}")),
-            UpdateState::RollbackPaused => Update::Paused(format!("service rollback paused: {message}")),
-            UpdateState::Completed => Update::Ended { rolled_back: false, message },
-            UpdateState::RollbackCompleted => Update::Ended { rolled_back: true, message },
-        }
-    }
-
-    fn running(&self) -> bool {
-        *self == Update::Running
-    }
-
-    fn failure(&self) -> Option<String> {
-        match self {
-            Update::Paused(message) => Some(message.clone()),
-            _ => None,
-        }
-    }
-
-    fn outcome(self) -> Result<()> {
-        if let Update::Ended { rolled_back: true, message } = self {
-            table::line(&format!("rollback: {message}"));
-        }
-        Ok(())
-    }
+/// Returns the error for an update or a rollback that is paused.
+fn failure(UpdateStatus { state, message, .. }: &UpdateStatus) -> Option<String> {
+    let operation = if state.is_rollback() { "rollback" } else { "update" };
+    state.is_paused().then(|| format!("service {operation} paused: {message}"))
 }
 
 /// Returns the IDs of the nodes that can run a task of a global service, or none for other services.
@@ -456,9 +426,8 @@ mod tests {
     #[test]
     fn a_paused_update_is_a_failure() {
         let service = parse(json!({"UpdateStatus": {"State": "paused", "Message": "task x failed"}}));
-        assert_eq!(Update::from_service(&service).failure().unwrap(), "service update paused: task x failed");
-        assert!(
-            Update::from_service(&parse(json!({"UpdateStatus": {"State": "rollback_started"}}))).running()
-        );
+        assert_eq!(failure(&service.update_status.unwrap()).unwrap(), "service update paused: task x failed");
+        let service = parse(json!({"UpdateStatus": {"State": "rollback_started"}}));
+        assert_eq!(failure(&service.update_status.unwrap()), None);
     }
 }
