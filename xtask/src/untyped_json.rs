@@ -9,8 +9,8 @@ use std::path::PathBuf;
 /// The directories of the client's product code.
 const CLIENT: [&str; 3] = ["crates/bin/cli/src/", "crates/client/client/src/", "crates/client/deploy/src/"];
 
-/// Files that decode any response, or print JSON for `inspect` and `--format`.
-const OUTPUT: &str = "client/decode.rs table.rs command/inspect.rs command/buildx.rs command/compose/config.rs \
+/// Files that decode or update any object, or print JSON for `inspect` and `--format`.
+const OUTPUT: &str = "client/decode.rs client/update.rs table.rs command/inspect.rs command/buildx.rs command/compose/config.rs \
     command/compose/ps.rs command/context/list.rs command/system/events.rs command/system/info.rs \
     command/system/version.rs build_progress/status.rs catalog.rs";
 
@@ -36,11 +36,13 @@ fn is_violation(path: &str, text: &str) -> bool {
     }
     // Parse errors are reported by the `names` check.
     let code = TokenStream::from_iter(product_tokens(text.parse().unwrap_or_default())).to_string();
-    code.split("serde_json ::").skip(1).any(|rest| {
-        let end = if rest.trim_start().starts_with('{') { '}' } else { ' ' };
-        let names = rest.trim_start().split(end).next().unwrap_or_default();
-        names.split(['{', ',', ' ', ';']).any(|name| ["Value", "value", "Map", "*"].contains(&name))
-    })
+    // The spec and status of a `RawResource` are untyped without the name of the type.
+    ["spec [\"", "status [\""].iter().any(|index| code.contains(index))
+        || code.split("serde_json ::").skip(1).any(|rest| {
+            let end = if rest.trim_start().starts_with('{') { '}' } else { ' ' };
+            let names = rest.trim_start().split(end).next().unwrap_or_default();
+            names.split(['{', ',', ' ', ';']).any(|name| ["Value", "value", "Map", "*"].contains(&name))
+        })
 }
 
 #[cfg(test)]
@@ -50,7 +52,11 @@ mod tests {
     #[test]
     fn only_listed_files_and_tests_may_use_untyped_json() {
         let file = "crates/bin/cli/src/command/node.rs";
-        for text in ["use serde_json::{json, Value};", "fn f() { let _: serde_json::Value = g(); }"] {
+        for text in [
+            "use serde_json::{json, Value};",
+            "fn f() { let _: serde_json::Value = g(); }",
+            "fn f() { raw.spec[\"Name\"] }",
+        ] {
             assert!(is_violation(file, text), "{text}");
             assert!(!is_violation("crates/bin/cli/src/command/inspect.rs", text));
             assert!(!is_violation(file, &format!("#[cfg(test)] mod tests {{ {text} }}")));

@@ -70,6 +70,9 @@ fn completions_load_in_bash_zsh_and_fish(nodes: &Nodes) {
         ("rollback -p s", "shop"),
         ("compose -p shop logs w", "web"),
         ("node update node2", &nodes.hostname(2)),
+        ("--node node2", &nodes.hostname(2)),
+        ("--context def", "default"),
+        ("context use def", "default"),
         ("cp /etc/passw", "/etc/passwd"),
     ] {
         let (index, word) = line.split(' ').enumerate().last().expect("a word");

@@ -271,7 +271,11 @@ fn complete(args: &[OsString]) -> bool {
     // The words of the user's command line follow `--`.
     let line = Vec::from_iter(args.iter().skip(2).cloned());
     completion::respond(args, App::command, move |kind| {
-        let context = GlobalFlags::before_command(&line)?.context().ok()?;
+        let mut flags = GlobalFlags::before_command(&line)?;
+        // The flag that is being completed has no valid value yet.
+        flags.node.take_if(|_| kind == completion::Kind::Node);
+        flags.context.take_if(|_| kind == completion::Kind::Context);
+        let context = flags.context().ok()?;
         block_on(completion::names(kind, &line, &context.quiet(true))).ok()
     })
 }
@@ -365,22 +369,14 @@ fn usage_error(error: &clap::Error, words: &[&str]) -> String {
 
 /// Returns the index of the first argument after the global flags and their values.
 fn command_index(args: &[OsString]) -> usize {
-    const FLAGS_WITH_VALUE: [&str; 11] = [
-        "-H",
-        "--host",
-        "-c",
-        "--context",
-        "-l",
-        "--log-level",
-        "--config",
-        "--node",
-        "--tlscacert",
-        "--tlscert",
-        "--tlskey",
-    ];
-    let mut place = 1;
+    let flags = GlobalFlags::augment_args(bare_command());
+    let with_value = flags.get_arguments().filter(|it| it.get_action().takes_values());
+    let spellings = with_value.flat_map(|it| {
+        [it.get_short().map(|it| format!("-{it}")), it.get_long().map(|it| format!("--{it}"))]
+    });
+    let (spellings, mut place) = (Vec::from_iter(spellings.flatten()), 1);
     while let Some(flag) = args.get(place).and_then(|arg| arg.to_str()).filter(|arg| arg.starts_with('-')) {
-        place += if FLAGS_WITH_VALUE.contains(&flag) { 2 } else { 1 };
+        place += if spellings.iter().any(|it| it == flag) { 2 } else { 1 };
     }
     place
 }

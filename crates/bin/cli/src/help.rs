@@ -44,6 +44,8 @@ pub fn decorate(root: Command) -> Command {
     for example in EXAMPLES.trim_end().split("\n\n") {
         examples.entry(command_path(&root, example)).or_default().push(example);
     }
+    // These are the examples of commands that the client lacks.
+    examples.remove("");
     add_examples(root, "", &examples).help_template(template)
 }
 

@@ -2,9 +2,9 @@
 //! output is redirected.
 
 use crate::client::Call;
-use crate::client::frames::error_of;
+
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use gantry_api::progress::JsonMessage;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use std::collections::HashMap;
@@ -23,19 +23,17 @@ pub enum ProgressOutput {
 
 /// Sends a request and shows its stream of progress messages. Fails if one of them is an error.
 pub async fn follow(call: Call, show: ProgressOutput, context: &Context) -> Result<()> {
-    let mut messages = context.client.documents::<JsonMessage>(call).await?;
     let mut view = View::new(show);
-    while let Some(message) = messages.next().await? {
-        if let Some(text) = error_of(&message) {
-            view.finish();
-            return Err(Error::Stream(text));
-        }
-        if message.aux.is_none() {
-            view.take(&message);
-        }
-    }
+    let result = context
+        .client
+        .progress(call, |it| {
+            if it.aux.is_none() {
+                view.take(it)
+            }
+        })
+        .await;
     view.finish();
-    Ok(())
+    result
 }
 
 /// A progress display with one line per object.

@@ -5,8 +5,11 @@
 pub mod connect;
 mod decode;
 pub mod frames;
+mod resource;
+pub mod update;
 mod watch;
 
+pub use resource::Stored;
 pub use watch::Watch;
 
 use crate::error::{Error, Result};
@@ -19,6 +22,7 @@ use futures_util::TryStreamExt;
 use futures_util::future::BoxFuture;
 use gantry_api::error::ErrorBody;
 use gantry_api::filters::Filters;
+use gantry_api::progress::JsonMessage;
 use gantry_endpoints::cluster::ConnectToNode;
 use gantry_endpoints::content::{Buffered, JsonLines};
 use gantry_endpoints::docker::Ping;
@@ -224,16 +228,6 @@ impl Client {
         self.call_with_auth(endpoint, None).await
     }
 
-    /// Reads an object in order to write its spec back. An unknown value in the spec is an error, because the
-    /// update would drop the setting.
-    pub async fn read_for_update<E: TypedEndpoint>(&self, endpoint: E) -> Result<Output<E>> {
-        let call = Call::from(endpoint);
-        let name = call.name();
-        let body = self.send(call).await?.into_body().collect().await;
-        let body = body.map_err(|source| Error::Http { operation: name.clone(), source })?;
-        decode::decode_except(&body.to_bytes(), &name, E::OPERATION, &|key| key == "Spec")
-    }
-
     /// Returns the resources of a kind that match the `name=value` filters.
     pub async fn resources(&self, kind: &str, filters: &[String]) -> Result<Vec<RawResource>> {
         self.call(ListResources { kind: kind.into(), filters: parse_filters(filters)?, watch: false }).await
@@ -245,7 +239,10 @@ impl Client {
         endpoint: E,
         auth: Option<String>,
     ) -> Result<Output<E>> {
-        let call = Call::from(endpoint).with_auth(auth);
+        self.output::<E>(Call::from(endpoint).with_auth(auth)).await
+    }
+
+    async fn output<E: TypedEndpoint>(&self, call: Call) -> Result<Output<E>> {
         if E::Response::IS_EMPTY {
             // Docker's daemon sends a body in some of these responses.
             self.execute(call).await?;
@@ -272,11 +269,7 @@ impl Client {
     ) -> Result<impl Future<Output = Result<T>> + use<T>> {
         let (name, operation) = (call.name(), call.operation);
         let body = self.send(call).await?.into_body();
-        Ok(async move {
-            let body =
-                body.collect().await.map_err(|source| Error::Http { operation: name.clone(), source })?;
-            decode(&body.to_bytes(), &name, operation)
-        })
+        Ok(async move { decode(&collect(body, &name).await?, &name, operation) })
     }
 
     /// Sends a request that has an upload, or whose response is wanted as another type, and decodes the JSON
@@ -287,9 +280,8 @@ impl Client {
 
     /// Sends a request and discards the response body.
     pub async fn execute(&self, call: Call) -> Result<()> {
-        let operation = call.name();
-        let body = self.send(call).await?.into_body().collect().await;
-        body.map(drop).map_err(|source| Error::Http { operation, source })
+        let name = call.name();
+        collect(self.send(call).await?.into_body(), &name).await.map(drop)
     }
 
     /// Calls an endpoint that streams JSON documents.
@@ -304,6 +296,19 @@ impl Client {
     pub async fn documents<T: DeserializeOwned>(&self, call: Call) -> Result<Documents<T>> {
         let (name, operation) = (call.name(), call.operation);
         Ok(Documents::new(self.send(call).await?.into_body(), name, operation))
+    }
+
+    /// Sends a request, and passes its progress messages to `show`. Fails if one is an error, or if there is
+    /// none.
+    pub async fn progress(&self, call: Call, mut show: impl FnMut(&JsonMessage)) -> Result<()> {
+        let mut result = Err(Error::Stream(format!("{}: the daemon's response is empty", call.name())));
+        let mut messages = self.documents::<JsonMessage>(call).await?;
+        while let Some(message) = messages.next().await? {
+            frames::error_of(&message).map_or(Ok(()), |text| Err(Error::Stream(text)))?;
+            show(&message);
+            result = Ok(());
+        }
+        result
     }
 
     /// Sends a request that upgrades the connection to a raw stream.
@@ -413,11 +418,19 @@ fn older<'a>(a: &'a str, b: &'a str) -> &'a str {
     if number(a) <= number(b) { a } else { b }
 }
 
+async fn collect(body: Incoming, operation: &str) -> Result<Bytes> {
+    Ok(body
+        .collect()
+        .await
+        .map_err(|source| Error::Http { operation: operation.to_owned(), source })?
+        .to_bytes())
+}
+
 async fn response_error(response: Response<Incoming>, operation: String) -> Error {
     let status = response.status();
-    let body = match response.into_body().collect().await {
-        Ok(body) => body.to_bytes(),
-        Err(source) => return Error::Http { operation, source },
+    let body = match collect(response.into_body(), &operation).await {
+        Ok(body) => body,
+        Err(error) => return error,
     };
     let ErrorBody { message, kind, object } = serde_json::from_slice(&body).unwrap_or_else(|_| {
         let text = String::from_utf8_lossy(&body).trim().chars().take(1000).collect::<String>();

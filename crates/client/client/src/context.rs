@@ -1,7 +1,7 @@
 //! State shared by all operations: the API client, the user's configuration and the frontend.
 
 use crate::auth::ConfigFile;
-use crate::client::{Call, Client};
+use crate::client::{Call, Client, Stored};
 use crate::error::{Error, Result};
 use crate::event::{Event, Frontend, Operation, Status};
 use gantry_endpoints::docker::PullImage;
@@ -34,13 +34,28 @@ impl Context {
         Context { is_quiet: self.is_quiet || is_quiet, ..self.clone() }
     }
 
-    /// Builds the request to pull an image, with the parameters in `query`.
+    /// Builds the request to pull an image.
     pub fn pull_request(&self, image: &str, platform: Option<&str>, private: Option<bool>) -> Result<Call> {
         let reference =
             Reference::parse(image).map_err(|e| Error::invalid(e.to_string()))?.with_default_tag();
         let (tag, platform) = (Some(reference.selector()), platform.map(str::to_owned));
         let request = PullImage { image: reference.familiar_name(), tag, platform, private };
         Ok(Call::from(request).with_auth(self.config()?.header_for(image)?))
+    }
+
+    /// Returns the resources that match the `name=value` filters, and warns about those that it cannot read.
+    pub async fn resources<R>(&self, filters: &[String]) -> Result<Vec<Stored<R>>>
+    where
+        R: gantry_resources::Resource + serde::de::DeserializeOwned,
+    {
+        Ok(self
+            .client
+            .resources(R::KIND, filters)
+            .await?
+            .iter()
+            .map(Stored::try_from)
+            .filter_map(|it| it.inspect_err(|error| self.warn(error.sentence())).ok())
+            .collect())
     }
 
     /// Shows a line of an operation's result.

@@ -83,6 +83,11 @@ pub fn ago(now: Timestamp, moment: Option<Timestamp>) -> String {
     }
 }
 
+/// Like [`ago`], from now.
+pub fn since(time: impl Into<Option<gantry_model::time::Time>>) -> String {
+    ago(Timestamp::now(), time.into().map(|time| time.timestamp()))
+}
+
 /// Formats the time elapsed since `moment`, such as `3 hours`.
 pub fn age(now: Timestamp, moment: Timestamp) -> String {
     let seconds = now.as_second().saturating_sub(moment.as_second()).max(0).unsigned_abs();

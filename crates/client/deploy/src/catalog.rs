@@ -9,9 +9,9 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::template::Template;
 use gantry_compose::Variables;
-use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
+use gantry_endpoints::resources::{PutResource, RemoveResource};
 use gantry_resources::catalog::{Catalog, CatalogTemplate};
-use gantry_resources::{RawResource, Resource, from_value};
+use gantry_resources::{RawResource, Resource};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
@@ -91,12 +91,8 @@ pub async fn add(name: String, source: &str, context: &Context) -> Result<()> {
 }
 
 async fn stored(context: &Context) -> Result<BTreeMap<String, CatalogTemplate>> {
-    let all = if_in_cluster(context.client.resources(CatalogTemplate::KIND, &[]).await, context).await?;
-    Ok(all
-        .into_iter()
-        .flatten()
-        .filter_map(|it| Some((it.metadata.name, from_value(&it.spec).ok()?)))
-        .collect())
+    let all = if_in_cluster(context.resources(&[]).await, context).await?;
+    Ok(all.into_iter().flatten().map(|it| (it.metadata.name, it.spec)).collect())
 }
 
 /// Returns the built-in templates, followed by those of all catalogs. Only [`find`] reads the parameters of
@@ -113,13 +109,11 @@ pub async fn find(name: &str, context: &Context) -> Result<Entry> {
     if TEMPLATES.iter().any(|(own, _)| *own == name) {
         return built_in(name);
     }
-    let found =
-        context.client.call(InspectResource { kind: CatalogTemplate::KIND.into(), name: name.into() });
-    let found = if_in_cluster(found.await, context)
+    let found = if_in_cluster(context.client.resource::<CatalogTemplate>(name).await, context)
         .await
         .or_else(|it| if it.is_not_found() { Ok(None) } else { Err(it) });
-    let stored = found?.and_then(|it| from_value::<CatalogTemplate>(&it.spec).ok());
-    let stored =
-        stored.ok_or_else(|| Error::invalid(format!("no such template: {name}. See `gantry catalog ls`")))?;
+    let stored = found?
+        .ok_or_else(|| Error::invalid(format!("no such template: {name}. See `gantry catalog ls`")))?
+        .spec;
     Ok(Entry { name: name.to_owned(), template: Template::from_stored(&stored)?, stored: Some(stored) })
 }

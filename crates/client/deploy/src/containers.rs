@@ -59,15 +59,28 @@ pub fn filters(name: &str) -> [String; 2] {
     [format!("label={LABEL_PROJECT}={name}"), "label=com.docker.compose.oneoff=False".to_owned()]
 }
 
+/// Returns the containers that match `filters`, each with the context of its node. `all` adds stopped ones.
+pub async fn on_all_nodes(
+    filters: &[String],
+    all: bool,
+    context: &Context,
+) -> Result<Vec<(ContainerSummary, Context)>> {
+    let mut found = Vec::new();
+    for node in Nodes::all(context).await? {
+        found.extend(list(filters, all, &node).await?.into_iter().map(|container| (container, node.clone())));
+    }
+    Ok(found)
+}
+
+/// Like [`on_all_nodes`], for one node.
+pub async fn list(filters: &[String], all: bool, node: &Context) -> Result<Vec<ContainerSummary>> {
+    node.client.call(ListContainers { all, filters: parse_filters(filters)?, ..Default::default() }).await
+}
+
 /// Returns the current container of each replica that matches `filters`, with the context of its node. Omits
 /// the containers of earlier tasks, which nodes keep for their logs.
 pub async fn current(filters: &[String], context: &Context) -> Result<Vec<(ContainerSummary, Context)>> {
-    let request = ListContainers { all: true, filters: parse_filters(filters)?, ..Default::default() };
-    let mut found: Vec<(ContainerSummary, Context)> = Vec::new();
-    for node in Nodes::all(context).await? {
-        let listed = node.client.call(request.clone()).await?;
-        found.extend(listed.into_iter().map(|container| (container, node.clone())));
-    }
+    let mut found = on_all_nodes(filters, true, context).await?;
     // A task's name is `SERVICE.SLOT.ID`.
     let replica = |container: &ContainerSummary| {
         Some(container.labels.get("com.docker.swarm.task.name")?.rsplit_once('.')?.0.to_owned())
@@ -85,8 +98,7 @@ pub async fn singles(project: &str, service: &str, context: &Context) -> Result<
         format!("label={LABEL_SERVICE}={service}"),
         "label=com.docker.compose.oneoff=True".to_owned(),
     ];
-    let request = ListContainers { all: true, filters: parse_filters(&filters)?, ..Default::default() };
-    let found = context.client.call(request).await?;
+    let found = list(&filters, true, context).await?;
     Ok(found.into_iter().map(|it| Container { id: it.id, number: 0, node: context.clone() }).collect())
 }
 

@@ -3,7 +3,7 @@
 pub mod build;
 
 use super::project;
-use crate::client::frames::error_of;
+
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::event::{Event, Operation, Status};
@@ -425,16 +425,11 @@ pub async fn pull(project: &Project, name: &str, platform: &str, context: &Conte
     // An image that is mounted by its ID must be shared. See `to_mount`.
     let private = Some(has_credentials_for_mount(project, name));
     let call = context.pull_request(name, Some(platform).filter(|text| !text.is_empty()), private)?;
-    let mut updates = context.client.documents(call).await?;
+
     Operation::Pull.report(Status::Working, "Image", name, context);
-    let followed = async {
-        while let Some(update) = updates.next().await? {
-            error_of(&update).map_or(Ok(()), |text| Err(Error::Stream(text)))?;
-            context.frontend.show(Event::Pull { image: name, update: &update, is_quiet: context.is_quiet });
-        }
-        Ok(())
-    };
-    let pulled = followed.await;
+    let show =
+        |update: &_| context.frontend.show(Event::Pull { image: name, update, is_quiet: context.is_quiet });
+    let pulled = context.client.progress(call, show).await;
     context.frontend.show(Event::End);
     pulled.inspect(|()| Operation::Pull.report(Status::Done, "Image", name, context))
 }

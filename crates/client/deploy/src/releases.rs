@@ -11,68 +11,47 @@ use gantry_compose::model::PullPolicy;
 use gantry_endpoints::applications::{RedeployApplication, RollBackApplication};
 use gantry_model::pull_auth::PullAuth;
 use gantry_model::service::{Service, ServiceSpec};
+
 use gantry_resources::application::api::{RedeployRequest, RollbackRequest};
 use gantry_resources::application::{LABEL_HASH, LABEL_STACK};
-use gantry_resources::release::{Release, ReleaseState, ReleaseStatus};
-use gantry_resources::{Metadata, RawResource, Resource, from_value};
+use gantry_resources::release::{Release, ReleaseState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A release with its metadata and status.
-#[derive(Debug, Default)]
-pub struct StoredRelease {
-    /// The metadata of the resource.
-    pub metadata: Metadata,
-    /// What was deployed.
-    pub spec: Release,
-    /// The result.
-    pub status: ReleaseStatus,
+pub type StoredRelease = crate::client::Stored<Release>;
+
+/// Returns whether all services were deployed.
+pub fn has_succeeded(release: &StoredRelease) -> bool {
+    release.status.state == ReleaseState::Succeeded
 }
 
-impl StoredRelease {
-    /// Returns whether all services were deployed.
-    pub fn has_succeeded(&self) -> bool {
-        self.status.state == ReleaseState::Succeeded
-    }
-
-    /// Returns the release's services that have been removed, or that serve the version of another
-    /// deployment.
-    pub fn replaced(&self, services: &[Service]) -> Vec<&str> {
-        let is_served = |spec: &ServiceSpec| {
-            services.iter().filter(|service| service.spec.name == spec.name).any(|service| {
-                let serving = service.staged_update.as_ref().map_or(&service.spec, |it| &it.stable_spec);
-                serving.labels.get(LABEL_HASH) == spec.labels.get(LABEL_HASH)
-            })
-        };
-        self.spec.services.iter().filter(|(_, spec)| !is_served(spec)).map(|(key, _)| key.as_str()).collect()
-    }
-
-    /// Returns the services that differ from the last successful release in `earlier` (oldest first), or from
-    /// one after it, which may have been deployed in part. Removed services are prefixed with `-`.
-    pub fn changes(&self, earlier: &[StoredRelease]) -> Vec<String> {
-        let succeeded = earlier.iter().rposition(StoredRelease::has_succeeded);
-        let old = || earlier[succeeded.unwrap_or(0)..].iter().map(|release| &release.spec.services);
-        let new = &self.spec.services;
-        let changed = new
-            .iter()
-            .filter(|(key, spec)| succeeded.is_none() || old().any(|old| old.get(*key) != Some(*spec)));
-        let gone: BTreeSet<_> =
-            old().flat_map(BTreeMap::keys).filter(|key| !new.contains_key(*key)).collect();
-        changed.map(|(key, _)| key.clone()).chain(gone.iter().map(|key| format!("-{key}"))).collect()
-    }
-}
-
-/// Returns an application's releases, oldest first. Malformed releases are skipped, since the managers raise
-/// an alert for them.
-pub async fn all(name: &str, context: &Context) -> Result<Vec<StoredRelease>> {
-    let parse = |raw: RawResource| {
-        Some(StoredRelease {
-            spec: from_value(&raw.spec).ok()?,
-            status: from_value(&raw.status).ok()?,
-            metadata: raw.metadata,
+/// Returns the release's services that have been removed, or that serve the version of another deployment.
+pub fn replaced<'r>(release: &'r Release, services: &[Service]) -> Vec<&'r str> {
+    let is_served = |spec: &ServiceSpec| {
+        services.iter().filter(|service| service.spec.name == spec.name).any(|service| {
+            let serving = service.staged_update.as_ref().map_or(&service.spec, |it| &it.stable_spec);
+            serving.labels.get(LABEL_HASH) == spec.labels.get(LABEL_HASH)
         })
     };
-    let found = context.client.resources(Release::KIND, &[format!("label={LABEL_STACK}={name}")]).await?;
-    let mut releases: Vec<StoredRelease> = found.into_iter().filter_map(parse).collect();
+    release.services.iter().filter(|(_, spec)| !is_served(spec)).map(|(key, _)| key.as_str()).collect()
+}
+
+/// Returns the services that differ from the last successful release in `earlier` (oldest first), or from one
+/// after it, which may have been deployed in part. Removed services are prefixed with `-`.
+pub fn changes(release: &Release, earlier: &[StoredRelease]) -> Vec<String> {
+    let succeeded = earlier.iter().rposition(has_succeeded);
+    let old = || earlier[succeeded.unwrap_or(0)..].iter().map(|release| &release.spec.services);
+    let new = &release.services;
+    let changed =
+        new.iter().filter(|(key, spec)| succeeded.is_none() || old().any(|old| old.get(*key) != Some(*spec)));
+    let gone: BTreeSet<_> = old().flat_map(BTreeMap::keys).filter(|key| !new.contains_key(*key)).collect();
+    changed.map(|(key, _)| key.clone()).chain(gone.iter().map(|key| format!("-{key}"))).collect()
+}
+
+/// Returns an application's releases, oldest first.
+pub async fn all(name: &str, context: &Context) -> Result<Vec<StoredRelease>> {
+    let mut releases: Vec<StoredRelease> =
+        context.resources(&[format!("label={LABEL_STACK}={name}")]).await?;
     releases.sort_by_key(|release| release.spec.number);
     Ok(releases)
 }
@@ -179,6 +158,7 @@ pub(crate) async fn keep_refreshed(
 mod tests {
     use super::*;
     use gantry_model::service::ContainerSpec;
+    use gantry_resources::release::ReleaseStatus;
 
     fn release(number: u64, state: ReleaseState, key: &str) -> StoredRelease {
         let container = ContainerSpec {
@@ -192,7 +172,7 @@ mod tests {
         StoredRelease {
             spec,
             status: ReleaseStatus { state, ..ReleaseStatus::default() },
-            ..StoredRelease::default()
+            metadata: Default::default(),
         }
     }
 
@@ -200,8 +180,8 @@ mod tests {
     fn a_release_names_its_changes() {
         let (before, release) =
             (release(2, ReleaseState::Succeeded, "db"), release(3, ReleaseState::Succeeded, "web"));
-        assert_eq!(before.changes(&[]), ["db"]);
-        assert_eq!(release.changes(&[before]), ["web", "-db"]);
+        assert_eq!(changes(&before.spec, &[]), ["db"]);
+        assert_eq!(changes(&release.spec, &[before]), ["web", "-db"]);
     }
 
     #[test]
@@ -210,8 +190,8 @@ mod tests {
         let mut all =
             [release(1, Succeeded, "web"), release(2, Aborted, "web"), release(3, Succeeded, "web")];
         all[1].spec.services.get_mut("web").unwrap().labels.insert(LABEL_HASH.into(), "2".into());
-        assert_eq!(all[2].changes(&all[..2]), ["web"]);
-        assert!(release(4, Succeeded, "web").changes(&all).is_empty());
+        assert_eq!(changes(&all[2].spec, &all[..2]), ["web"]);
+        assert!(changes(&release(4, Succeeded, "web").spec, &all).is_empty());
     }
 
     #[test]
@@ -221,8 +201,8 @@ mod tests {
         let spec = |hash: &str| serde_json::json!({"Name": "web", "Labels": {LABEL_HASH: hash}});
         let staged = serde_json::json!({"Spec": spec("2"), "GantryStagedUpdate": {"StableSpec": spec("1")}});
         let service = |json| serde_json::from_value(json).unwrap();
-        assert!(release.replaced(&[service(staged)]).is_empty());
-        assert_eq!(release.replaced(&[service(serde_json::json!({"Spec": spec("2")}))]), ["web"]);
-        assert_eq!(release.replaced(&[]), ["web"]);
+        assert!(replaced(&release.spec, &[service(staged)]).is_empty());
+        assert_eq!(replaced(&release.spec, &[service(serde_json::json!({"Spec": spec("2")}))]), ["web"]);
+        assert_eq!(replaced(&release.spec, &[]), ["web"]);
     }
 }

@@ -52,7 +52,7 @@ pub async fn check_external(project: &Project, context: &Context) -> Result<()> 
     context.client.all(all.map(check).collect()).await.map(drop)
 }
 
-/// Returns whether a volume exists on any ready node. `path` is the API path for inspecting the volume.
+/// Returns whether a volume exists on any ready node.
 async fn is_elsewhere(volume: &str, context: &Context) -> bool {
     let nodes = context.client.call(ListNodes::default()).await.unwrap_or_default();
     for node in nodes.iter().filter(|node| node.status.state == NodeState::Ready) {

@@ -151,12 +151,21 @@ pub struct RemoteManager {
 }
 
 /// The response of `GET /nodes/{id}`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
+#[derive(Debug, Clone, Serialize)]
 pub struct NodeDetails {
     /// The node object.
     #[serde(flatten)]
     pub node: Node,
+    /// The fields that Gantry adds.
+    #[serde(flatten)]
+    pub usage: NodeUsage,
+}
+
+/// The use of a node's resources. Clients decode it apart from the node, because the errors in a flattened
+/// field have no path.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeUsage {
     /// What its tasks and volumes have reserved.
     #[serde(rename = "GantryReserved")]
     pub reserved: Reserved,

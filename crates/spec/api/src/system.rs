@@ -152,7 +152,7 @@ pub struct InfoResponse {
     pub ncpu: i64,
     /// Total memory in bytes.
     pub mem_total: i64,
-    /// Generic resources. Always null.
+    /// The generic resources that the node offers.
     pub generic_resources: Option<Vec<gantry_model::service::GenericResource>>,
     /// Data root directory.
     pub docker_root_dir: String,

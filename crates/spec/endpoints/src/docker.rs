@@ -21,7 +21,7 @@ use gantry_api::network::{NetworkCreateBody, NetworkCreateResponse, NetworkInspe
 use gantry_api::plugin::{PluginSummary, Privilege};
 use gantry_api::progress::JsonMessage;
 use gantry_api::stats::StatsResponse;
-use gantry_api::swarm::{CreatedObject, DataObject, InitBody, JoinBody, NodeDetails, SwarmView, UnlockBody};
+use gantry_api::swarm::{CreatedObject, DataObject, InitBody, JoinBody, NodeUsage, SwarmView, UnlockBody};
 use gantry_api::system::{CachesPruned, DiskUsage, InfoResponse, VersionResponse};
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumeUpdateBody, VolumesPruned};
 use gantry_model::node::{Node, NodeSpec};
@@ -241,8 +241,7 @@ endpoints! {
         -> 200 Json<Vec<Node>> ["ID", "Status"], requires Any(Read, Node);
     InspectNode: GET "/nodes/{id}" { id: String }
         -> 200 Json<Node> ["ID", "Version", "Spec"], requires Any(Read, Node);
-    InspectNodeDetails: GET "/nodes/{id}" { id: String }
-        -> 200 Json<NodeDetails> ["ID"], requires Any(Read, Node);
+    InspectNodeUsage: GET "/nodes/{id}" { id: String } -> 200 Json<NodeUsage>, requires Any(Read, Node);
     UpdateNode: POST "/nodes/{id}/update" { id: String, version: Option<u64> }
         body(NodeSpec) -> 200 Empty, requires Handler;
     RemoveNode: DELETE "/nodes/{id}" { id: String, force: bool } -> 200 Empty, requires All(Delete, Node);

@@ -199,10 +199,9 @@ impl Addon {
                 let name = target.as_ref().unwrap_or(&source);
                 let state =
                     time.map_or("the latest backup".to_owned(), |time| format!("the state at {time:.0}"));
-                confirm(
-                    force,
-                    &format!("This replaces the data of add-on {name} with {state} of {source}."),
-                )?;
+                let question =
+                    format!("This replaces the data of add-on {name} with {state} of {source}. Continue?");
+                prompt::require(force, &question)?;
                 restore::replace(&source, name, time, context).await
             }
             Self::Rm { volumes, force, name } => remove(&name, volumes, force, context).await,
@@ -219,13 +218,6 @@ impl Addon {
                 context.client.call(RevealAddonUrl { name }).await.map(|url| table::line(&url))
             }
         }
-    }
-}
-
-fn confirm(force: bool, effect: &str) -> Result<()> {
-    match force || prompt::confirmed(&format!("{effect} Continue?"))? {
-        true => Ok(()),
-        false => Err(Error::invalid("nothing was changed. To skip the question, use --force")),
     }
 }
 
@@ -259,11 +251,10 @@ async fn remove(name: &str, has_volumes: bool, force: bool, context: &Context) -
         }
         found => drop(found?),
     }
-    confirm(
+    let kept = "backups and what a restore has set aside";
+    prompt::require(
         force || !has_volumes,
-        &format!(
-            "This deletes the data of add-on {name}, except for backups and what a restore has set aside."
-        ),
+        &format!("This deletes the data of add-on {name}, except for {kept}. Continue?"),
     )?;
     let volumes = if has_volumes { VolumePolicy::All } else { VolumePolicy::Keep };
     removal::run(name, removal::Options { volumes, ..Default::default() }, context).await
@@ -306,8 +297,7 @@ fn list(addons: &[View]) -> List {
 
 fn details(addon: &View) -> String {
     let last = addon.backup.as_ref().and_then(|it| it.backed_up_at);
-    let last = last
-        .map(|it| format!(", last {}", units::ago(Timestamp::now(), Some(it.timestamp())).to_lowercase()));
+    let last = last.map(|it| format!(", last {}", units::since(it).to_lowercase()));
     let parameters = addon.parameters.iter().filter(|(name, value)| !value.is_empty() && *name != "login");
     let earlier = format!(" (for times before a restore, see `gantry backup ls {}`)", addon.service);
     let facts = [

@@ -204,11 +204,7 @@ impl Backup {
                         "This replaces the data of service {service} with {}. Continue?",
                         describe(&chosen)
                     );
-                    if !prompt::confirmed(&question)? {
-                        return Err(Error::invalid(format!(
-                            "service {service} was not restored. To skip the question, use --force"
-                        )));
-                    }
+                    prompt::require(force, &question)?;
                     chosen = request(Some(chosen.id), Some(chosen.origin), false).await?;
                 }
                 table::line(&format!("Restoring {}", describe(&chosen)));
@@ -231,7 +227,7 @@ fn describe(backup: &BackupView) -> String {
 }
 
 fn ago(time: Option<Time>) -> String {
-    time.map_or("none".to_owned(), |time| units::ago(Timestamp::now(), Some(time.timestamp())))
+    time.map_or("none".to_owned(), units::since)
 }
 
 /// Returns a random password of 64 hexadecimal digits.

@@ -90,8 +90,8 @@ impl Catalog {
             }
             Self::Show { file, template } => show(find(&template, context).await?, file),
             Self::Update { name } => {
-                let stored = resource::read::<Stored>(&name, context).await?;
-                add(name, stored.spec["Source"].as_str().unwrap_or_default(), context).await
+                let stored = context.client.resource::<Stored>(&name).await?;
+                add(name, &stored.spec.source, context).await
             }
         }
     }

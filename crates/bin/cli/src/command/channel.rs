@@ -1,6 +1,7 @@
 //! `gantry channel …`: manages the channels that receive notifications.
 
 use super::resource;
+use crate::client::Stored;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
@@ -8,9 +9,10 @@ use crate::units;
 use clap::{Args, Subcommand};
 use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::monitoring::TestChannel;
+use gantry_endpoints::resources::InspectResource;
 use gantry_model::history::Severity;
 use gantry_model::team::{TEAM_LABEL, team_labels};
-use gantry_resources::channel::{Channel, ChannelStatus, ChannelType, Deployments};
+use gantry_resources::channel::{Channel, ChannelType, Deployments};
 use gantry_resources::{RawResource, Resource, from_value};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
@@ -35,14 +37,7 @@ pub enum Channels {
         name: String,
     },
     /// Show the settings and the status of one or more channels
-    Inspect {
-        /// Format output: 'json' or a Go template
-        #[arg(short, long)]
-        format: Option<String>,
-        /// Names of the channels
-        #[arg(required = true, value_name = "CHANNEL")]
-        names: Vec<String>,
-    },
+    Inspect(super::inspect::Inspect),
     /// List the channels, with the result of their last delivery
     #[command(visible_alias = "list")]
     Ls(ListOptions),
@@ -146,10 +141,8 @@ impl Channels {
                 eprintln!("To check that it works, run `gantry channel test {name}`.");
                 Ok(())
             }
-            Self::Inspect { format, names } => {
-                resource::Resource::Inspect { format, kind, names }.run(context).await
-            }
-            Self::Ls(listing) => rows(context.client.resources(&kind, &[]).await?).print(&listing),
+            Self::Inspect(it) => it.run(|name| InspectResource { kind: kind.clone(), name }, context).await,
+            Self::Ls(listing) => rows(context.resources(&[]).await?).print(&listing),
             Self::Rm { names } => resource::Resource::Rm { kind, names }.run(context).await,
             Self::Test { name } => {
                 match context.client.call(TestChannel { name: name.clone() }).await?.error.as_str() {
@@ -169,7 +162,7 @@ impl Channels {
     }
 }
 
-fn rows(channels: Vec<RawResource>) -> List {
+fn rows(channels: Vec<Stored<Channel>>) -> List {
     let columns = [
         ("NAME", "Name"),
         ("TYPE", "Type"),
@@ -178,12 +171,11 @@ fn rows(channels: Vec<RawResource>) -> List {
         ("RESULT", "Result"),
     ];
     let mut list = List::new(&columns, "Name");
-    for RawResource { metadata, spec, status, .. } in channels {
-        let last = from_value::<ChannelStatus>(&status).unwrap_or_default().last_delivery;
-        let channel = from_value::<Channel>(&spec).unwrap_or_default();
+    for Stored { metadata, spec: channel, status } in channels {
+        let last = status.last_delivery;
         let result = last.as_ref().map(|it| if it.error.is_empty() { "delivered" } else { &it.error });
         list.push([
-            ("Type", spec["Type"].as_str().unwrap_or("webhook").to_owned()),
+            ("Type", serde_json::json!(channel.r#type).as_str().unwrap_or_default().to_owned()),
             ("Receives", selection(&channel, metadata.labels.get(TEAM_LABEL))),
             ("Result", result.unwrap_or_default().to_owned()),
             ("LastDelivery", last.map(|it| units::ago(Timestamp::now(), Some(it.time))).unwrap_or_default()),

@@ -147,7 +147,9 @@ async fn start(
 }
 
 /// Removes an operation, if there is one.
-pub async fn cancel<R: gantry_resources::Resource>(context: &Context) -> Result<()> {
+pub async fn cancel<R: gantry_resources::Resource + serde::de::DeserializeOwned>(
+    context: &Context,
+) -> Result<()> {
     match resource::remove::<R>(NAME, context).await {
         Err(error) if error.is_not_found() => eprintln!("There is no {} to cancel.", R::NOUN),
         removed => removed?,

@@ -52,6 +52,7 @@ pub enum Kind {
     ComposeService,
     Node,
     Container,
+    Context,
 }
 
 /// Returns what an argument of the command at `path` names, from its placeholder in the usage line.
@@ -59,6 +60,8 @@ fn kind(path: &[&str], arg: &Arg) -> Option<Kind> {
     let placeholder = arg.get_value_names()?.first()?.split([' ', '=']).next()?;
     match (placeholder, path) {
         _ if arg.get_long() == Some("project-name") => Some(Kind::Application),
+        ("CONTEXT", [] | ["context", "export" | "inspect" | "rm" | "update" | "use"])
+        | ("SERVER", ["connect"]) => Some(Kind::Context),
         ("APPLICATION", _) => Some(Kind::Application),
         ("SERVICE", ["compose" | "up" | "down", ..]) => Some(Kind::ComposeService),
         ("SERVICE" | "SERVICE|TASK", _) | ("NAME|ID", ["service", ..]) => Some(Kind::Service),
@@ -99,7 +102,7 @@ pub fn respond(
     completer.try_complete(args, std::env::current_dir().ok().as_deref()).unwrap_or(true)
 }
 
-/// Asks the daemon for the names of a kind. `line` is the user's command line.
+/// Returns the names of a kind. `line` is the user's command line.
 pub async fn names(kind: Kind, line: &[OsString], context: &Context) -> Result<BTreeSet<String>> {
     let services = async || context.client.call(ListServices::default()).await;
     let application = |service: &Service| service.spec.labels.get(LABEL_STACK).cloned();
@@ -115,6 +118,11 @@ pub async fn names(kind: Kind, line: &[OsString], context: &Context) -> Result<B
                 };
                 let own = services().await?.into_iter().filter(|it| application(it).as_ref() == Some(&name));
                 own.map(|it| service_key(&it.spec).to_owned()).collect()
+            }
+            Kind::Context => {
+                let saved =
+                    crate::endpoint::store::Store::new(&context.config_dir).list()?.into_iter().flatten();
+                saved.map(|it| it.name).chain([crate::endpoint::DEFAULT.to_owned()]).collect()
             }
             Kind::Node => inspect::hostnames(context).await?.into_iter().collect(),
             Kind::Container => {

@@ -399,7 +399,7 @@ impl Files {
         };
         let name = loaded.map_or_else(|_| of_dir(), |it| it.project.name);
         let all = gantry_deploy::releases::all(&name, context).await.ok()?;
-        let running = all.into_iter().rfind(|it| it.has_succeeded())?.spec;
+        let running = all.into_iter().rfind(gantry_deploy::releases::has_succeeded)?.spec;
         (!running.commit.is_empty() || has_no_files).then_some((name, running))
     }
 

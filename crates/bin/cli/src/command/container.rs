@@ -20,12 +20,12 @@ pub mod update;
 use crate::command::each::{call_each, each};
 use crate::command::{inspect, prune};
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::table;
 use clap::{Args, Subcommand};
 use gantry_endpoints::docker::{
     ContainerChanges, KillContainer, PauseContainer, RenameContainer, RestartContainer, StopContainer,
-    UnpauseContainer, WaitContainer,
+    UnpauseContainer,
 };
 
 /// Subcommands of `gantry container`.
@@ -188,14 +188,8 @@ impl Shortcut {
             Self::Unpause(it) => call_each(&it.containers, |id| UnpauseContainer { id }, context).await,
             Self::Update(arguments) => update::run(arguments, context).await,
             Self::Wait(it) => {
-                let wait = async |id: &str| {
-                    let status =
-                        context.client.call(WaitContainer { id: id.into(), condition: None }).await?;
-                    match status.error.filter(|error| !error.message.is_empty()) {
-                        Some(error) => Err(Error::Stream(error.message)),
-                        None => Ok(Some(status.status_code.to_string())),
-                    }
-                };
+                let wait =
+                    async |id: &str| Ok(Some(run::begin_wait(id, None, context).await?.await?.to_string()));
                 each(&it.containers, wait).await
             }
         }

@@ -6,10 +6,11 @@ mod game_day;
 mod list;
 mod report;
 
-use crate::command::inspect::{self, Kind, KindArgs};
+use crate::command::inspect::Inspect;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
+use gantry_endpoints::faults::InspectFault;
 
 /// Subcommands of `gantry fault`.
 #[derive(Debug, Subcommand)]
@@ -17,7 +18,7 @@ pub enum Fault {
     /// Inject a fault that starts immediately and expires automatically
     Create(create::Arguments),
     /// Display detailed information on one or more faults
-    Inspect(KindArgs),
+    Inspect(Inspect),
     /// List faults
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
@@ -39,7 +40,7 @@ impl Fault {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             Fault::Create(arguments) => create::run(arguments, context).await,
-            Fault::Inspect(arguments) => inspect::typed(arguments, Kind::Fault, context).await,
+            Fault::Inspect(arguments) => arguments.run(|name| InspectFault { name }, context).await,
             Fault::Ls(arguments) => list::faults(arguments, context).await,
             Fault::Ps(arguments) => list::injections(arguments, context).await,
             Fault::Report(arguments) => report::run(arguments, context).await,

@@ -1,6 +1,7 @@
 //! `gantry git …`: manages the repositories that the cluster deploys from.
 
 use super::resource;
+use crate::client::Stored;
 use crate::command::operation;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -10,11 +11,8 @@ use clap::{Args, Subcommand};
 use gantry_compose::Variables;
 use gantry_deploy::project::ensure_cluster;
 use gantry_model::operation_status::{OperationState, OperationType};
-use gantry_resources::git_repository::{
-    Environment, EnvironmentState, GitLog, GitRepository, GitStatus, PreviewData,
-};
-use gantry_resources::{RawResource, Resource, from_value};
-use jiff::Timestamp;
+use gantry_resources::from_value;
+use gantry_resources::git_repository::{Environment, EnvironmentState, GitLog, GitRepository, PreviewData};
 use std::time::{Duration, Instant};
 
 /// How long `rm` assumes that an unchanged error is left from before the removal.
@@ -300,10 +298,7 @@ impl Git {
                         ("Number", it.number.to_string()),
                         ("Commit", units::short_id(&it.commit)),
                         ("State", it.state.as_str().to_owned()),
-                        (
-                            "StartedAt",
-                            units::ago(Timestamp::now(), it.started_at.map(|time| time.timestamp())),
-                        ),
+                        ("StartedAt", units::since(it.started_at)),
                     ]);
                 }
                 rows.print_as(None)
@@ -321,10 +316,7 @@ impl Git {
                 }
                 Ok(())
             }
-            Self::Ls { all, listing } => {
-                let repositories = context.client.resources(GitRepository::KIND, &[]).await?;
-                rows(&repositories, all).print(&listing)
-            }
+            Self::Ls { all, listing } => rows(&context.resources(&[]).await?, all).print(&listing),
             Self::Redeploy { detach, name } => {
                 let force = |spec: &mut GitRepository| {
                     spec.force_update = spec.force_update.wrapping_add(1);
@@ -337,16 +329,12 @@ impl Git {
     }
 }
 
-fn status(stored: &RawResource) -> GitStatus {
-    from_value(&stored.status).unwrap_or_default()
-}
-
 /// Returns the name of the repository that deploys an application, and its environment.
 async fn find(application: &str, context: &Context) -> Result<(String, Environment)> {
-    let repositories = context.client.resources(GitRepository::KIND, &[]).await?;
+    let repositories = context.resources::<GitRepository>(&[]).await?;
     let found = repositories.into_iter().find_map(|repository| {
         let environment =
-            status(&repository).environments.into_iter().find(|it| it.application == application)?;
+            repository.status.environments.into_iter().find(|it| it.application == application)?;
         Some((repository.metadata.name, environment))
     });
     found.ok_or_else(|| {
@@ -372,7 +360,7 @@ async fn update(
     detach: bool,
     context: &Context,
 ) -> Result<()> {
-    let earlier = status(&resource::read::<GitRepository>(name, context).await?).deployments;
+    let earlier = context.client.resource::<GitRepository>(name).await?.status.deployments;
     resource::update(name, |mut spec| change(&mut spec).map(|()| spec), context).await?;
     if detach { Ok(()) } else { wait(name, earlier, context).await }
 }
@@ -382,7 +370,7 @@ async fn update(
 async fn wait(name: &str, earlier: u64, context: &Context) -> Result<()> {
     eprintln!("Waiting for the deployment of {name}. It continues if you press Ctrl-C.");
     let last = operation::wait_while_running(OperationType::GitDeployment, name, context).await?;
-    let all = status(&resource::read::<GitRepository>(name, context).await?).environments;
+    let all = context.client.resource::<GitRepository>(name).await?.status.environments;
     let production = all.into_iter().find(|it| it.application == name).unwrap_or_default();
     let log = match production.history.last().filter(|it| it.number > earlier) {
         Some(deployment) => log(name, deployment.number, context).await?,
@@ -415,13 +403,15 @@ async fn wait(name: &str, earlier: u64, context: &Context) -> Result<()> {
 
 /// Removes a repository, and waits until its previews are gone.
 async fn remove(name: String, context: &Context) -> Result<()> {
-    let earlier = status(&resource::read::<GitRepository>(&name, context).await?).error;
+    let earlier = context.client.resource::<GitRepository>(&name).await?.status.error;
     let start = Instant::now();
     resource::remove::<GitRepository>(&name, context).await?;
     let is_new =
         |error: &String| !error.is_empty() && (*error != earlier || start.elapsed() > STALE_ERROR_TIMEOUT);
-    match resource::watch::<GitRepository>(&name, context)
-        .find(|it| Some(status(&it).error).filter(is_new))
+    match context
+        .client
+        .watch_resource::<GitRepository>(&name)
+        .find(|it| Some(it.status.error).filter(is_new))
         .await
     {
         Err(error) if error.is_not_found() => table::line(&name),
@@ -435,7 +425,7 @@ async fn remove(name: String, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn rows(repositories: &[RawResource], all: bool) -> List {
+fn rows(repositories: &[Stored<GitRepository>], all: bool) -> List {
     let columns = [
         ("APPLICATION", "Application"),
         ("REF", "Ref"),
@@ -446,11 +436,10 @@ fn rows(repositories: &[RawResource], all: bool) -> List {
         ("ERROR", "Error"),
     ];
     let mut rows = List::new(&columns, "Application");
-    for repository in repositories {
-        let status = status(repository);
+    for Stored { metadata, status, .. } in repositories {
         for it in status.environments.iter().filter(|it| all || it.state != EnvironmentState::Inactive) {
             let error = match it.state {
-                _ if it.application == repository.metadata.name && !status.error.is_empty() => {
+                _ if it.application == metadata.name && !status.error.is_empty() => {
                     status.error.replace('\n', "; ")
                 }
                 EnvironmentState::Failed => format!("see `gantry git logs {}`", it.application),
@@ -468,7 +457,7 @@ fn rows(repositories: &[RawResource], all: bool) -> List {
                 ("Commit", units::short_id(&it.commit)),
                 ("State", it.state.as_str().to_owned()),
                 ("DeployedCommit", units::short_id(&it.deployed_commit)),
-                ("UpdatedAt", units::ago(Timestamp::now(), it.updated_at.map(|time| time.timestamp()))),
+                ("UpdatedAt", units::since(it.updated_at)),
                 ("Error", error),
             ]);
         }

@@ -4,6 +4,8 @@ mod import;
 mod traefik;
 mod traefik_files;
 
+use crate::client::Stored;
+use crate::client::update::merge;
 use crate::command::{inspect, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -15,7 +17,7 @@ use gantry_model::ingress_config::{
     DEFAULT_NAME, DashboardConfig, HttpsRedirect, IngressConfig, MiddlewareOptions,
 };
 use gantry_model::subnet::Subnet;
-use gantry_resources::{Metadata, RawResource, Resource, from_value};
+use gantry_resources::{RawResource, Resource};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -114,7 +116,7 @@ pub struct Update {
 impl Ingress {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
-        let (metadata, mut config) = load(context).await?;
+        let (stored, mut config) = load(context).await?;
         let mut changed = Vec::new();
         match self {
             Self::Inspect { format } => {
@@ -123,7 +125,7 @@ impl Ingress {
                 return inspect::print(&[shown], &[], format.as_deref());
             }
             Self::Middleware(Middleware::Ls(listing)) => return list(&config).print(&listing),
-            Self::Import(import) => return import.run(metadata, config, context).await,
+            Self::Import(import) => return import.run(stored, config, context).await,
             Self::Update(update) => update.apply(&mut config)?,
             Self::Middleware(Middleware::Set { name, options }) => {
                 config.middlewares.insert(name.to_ascii_lowercase(), parse_options(&options)?);
@@ -138,7 +140,7 @@ impl Ingress {
                 }
             }
         }
-        store(metadata, &config, context).await?;
+        store(stored, &config, context).await?;
         for name in &changed {
             table::line(name);
         }
@@ -206,24 +208,21 @@ impl Update {
 }
 
 /// Returns the stored configuration, or the default one.
-async fn load(context: &Context) -> Result<(Metadata, IngressConfig)> {
+async fn load(context: &Context) -> Result<(RawResource, IngressConfig)> {
     let stored = match resource::read::<IngressConfig>(DEFAULT_NAME, context).await {
         Err(error) if error.is_not_found() => RawResource::new(IngressConfig::KIND, DEFAULT_NAME, &json!({})),
         other => other?,
     };
-    let config = from_value(&stored.spec).map_err(|error| {
-        Error::invalid(format!(
-            "cannot read the ingress configuration: {error}. Use a client of the cluster's release, or run \
-             `gantry resource rm ingress-config default`"
-        ))
-    })?;
-    Ok((stored.metadata, config))
+    let remedy = "Use a client of the cluster's release, or run `gantry resource rm ingress-config default`";
+    let config = Stored::try_from(&stored)
+        .map_err(|error| Error::invalid(format!("{}. {remedy}", error.sentence())))?;
+    Ok((stored, config.spec))
 }
 
-/// Writes the configuration. The version in `metadata` makes this fail after a concurrent update.
-async fn store(metadata: Metadata, config: &IngressConfig, context: &Context) -> Result<()> {
+/// Writes the configuration. The version in `stored` makes this fail after a concurrent update.
+async fn store(stored: RawResource, config: &IngressConfig, context: &Context) -> Result<()> {
     ensure_cluster(context).await?;
-    let body = RawResource { metadata, ..RawResource::new(IngressConfig::KIND, DEFAULT_NAME, config) };
+    let body = RawResource { spec: merge(&stored.spec, config)?, ..stored };
     context.client.call(resource::put_request(body, false)).await
 }
 

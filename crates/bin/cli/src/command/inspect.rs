@@ -5,14 +5,14 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use crate::template::Template;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use gantry_endpoints::docker::{
     GetInfo, InspectConfig, InspectContainer, InspectImage, InspectNetwork, InspectNode, InspectPlugin,
     InspectSecret, InspectService, InspectTask, InspectVolume, ListNodes,
 };
-use gantry_endpoints::faults::InspectFault;
+
 use gantry_endpoints::jobs::InspectJob;
-use gantry_endpoints::resources::{InspectQosClass, InspectQuota, InspectWindow};
+
 use gantry_model::node::Node;
 use serde::Serialize;
 use serde_json::Value;
@@ -51,55 +51,39 @@ pub struct KindArgs {
     pub names: Vec<String>,
 }
 
-/// A type of object that can be inspected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// A container.
-    Container,
-    /// A local image.
-    Image,
-    /// A network.
-    Network,
-    /// A volume.
-    Volume,
-    /// A managed plugin.
-    Plugin,
-    /// A cluster node.
-    Node,
-    /// A swarm service.
-    Service,
-    /// A service configured as a job.
-    Job,
-    /// A QoS class.
-    Class,
-    /// An owner's resource quota.
-    Quota,
-    /// A maintenance window.
-    Maintenance,
-    /// An injected fault.
-    Fault,
-    /// A swarm task.
-    Task,
-    /// A swarm secret.
-    Secret,
-    /// A swarm config.
-    Config,
+/// Arguments of the `inspect` commands of Gantry's own objects.
+#[derive(Debug, Args)]
+pub struct Inspect {
+    /// Format output: 'json' or a Go template
+    #[arg(short, long)]
+    pub format: Option<String>,
+    /// Names of the objects to inspect
+    #[arg(required = true, value_name = "NAME")]
+    pub names: Vec<String>,
 }
 
-/// Object types, in the order in which `docker inspect` searches them for a name.
-const KINDS: [(Kind, &str); 11] = [
-    (Kind::Container, "container"),
-    (Kind::Image, "image"),
-    (Kind::Network, "network"),
-    (Kind::Volume, "volume"),
-    (Kind::Service, "service"),
-    (Kind::Task, "task"),
-    (Kind::Node, "node"),
-    (Kind::Plugin, "plugin"),
-    (Kind::Secret, "secret"),
-    (Kind::Config, "config"),
-    (Kind::Job, "job"),
-];
+impl Inspect {
+    /// Prints the responses to the requests that `request` makes of the names.
+    pub async fn run<E: Into<Call>>(self, request: impl Fn(String) -> E, context: &Context) -> Result<()> {
+        print_each(self, async |name| context.client.parse(request(name).into()).await).await
+    }
+}
+
+/// Docker's types of objects and jobs, in the order in which `inspect` searches them for a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Kind {
+    Container,
+    Image,
+    Network,
+    Volume,
+    Service,
+    Task,
+    Node,
+    Plugin,
+    Secret,
+    Config,
+    Job,
+}
 
 /// Returns the request for an object. `details` adds the size of a container and the services of a network.
 pub fn request(kind: Kind, name: &str, details: bool) -> Call {
@@ -113,10 +97,7 @@ pub fn request(kind: Kind, name: &str, details: bool) -> Call {
         Kind::Node => InspectNode { id }.into(),
         Kind::Service => InspectService { id }.into(),
         Kind::Job => InspectJob { id }.into(),
-        Kind::Class => InspectQosClass { name }.into(),
-        Kind::Quota => InspectQuota { owner: name }.into(),
-        Kind::Maintenance => InspectWindow { name }.into(),
-        Kind::Fault => InspectFault { name }.into(),
+
         Kind::Task => InspectTask { id }.into(),
         Kind::Secret => InspectSecret { id }.into(),
         Kind::Config => InspectConfig { id }.into(),
@@ -165,18 +146,15 @@ fn with_empty_fields(mut image: Value) -> Value {
 
 /// Inspects objects of any type.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let kinds: Vec<Kind> = match &arguments.r#type {
-        None => KINDS.iter().map(|(kind, _)| *kind).collect(),
-        Some(wanted) => KINDS.iter().filter(|(_, name)| name == wanted).map(|(kind, _)| *kind).collect(),
+    let invalid = |name| Error::invalid(format!("{name:?} is not a valid value for --type"));
+    let kinds = match &arguments.r#type {
+        None => Kind::value_variants(),
+        Some(name) => &[Kind::from_str(name, false).map_err(|_| invalid(name))?],
     };
-    if kinds.is_empty() {
-        let name = arguments.r#type.as_deref().unwrap_or_default();
-        return Err(Error::invalid(format!("\"{name}\" is not a valid value for --type")));
-    }
     let mut found = Vec::new();
     let mut missing = Vec::new();
     for name in &arguments.names {
-        match first_of(&kinds, name, arguments.size, context).await? {
+        match first_of(kinds, name, arguments.size, context).await? {
             Some(value) => found.push(value),
             None => {
                 let kind = arguments.r#type.as_deref().unwrap_or("object");
@@ -203,11 +181,18 @@ async fn first_of(kinds: &[Kind], name: &str, size: bool, context: &Context) -> 
 }
 
 /// Inspects objects of one type.
-pub async fn typed(arguments: KindArgs, kind: Kind, context: &Context) -> Result<()> {
-    let mut found = Vec::new();
-    let mut missing = Vec::new();
-    for name in &arguments.names {
-        match object(kind, name, arguments.size, context).await {
+pub async fn typed(
+    KindArgs { format, size, names, .. }: KindArgs,
+    kind: Kind,
+    context: &Context,
+) -> Result<()> {
+    print_each(Inspect { format, names }, async |name| object(kind, &name, size, context).await).await
+}
+
+async fn print_each(arguments: Inspect, read: impl AsyncFn(String) -> Result<Value>) -> Result<()> {
+    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    for name in arguments.names {
+        match read(name).await {
             Ok(value) => found.push(value),
             Err(error) if matches!(error.innermost(), Error::Daemon { .. }) => missing.push(error.sentence()),
             Err(error) => return Err(error),

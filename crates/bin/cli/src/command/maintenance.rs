@@ -1,7 +1,7 @@
 //! `gantry maintenance …`
 
 use crate::command::each::call_each;
-use crate::command::inspect::{self, Kind, KindArgs};
+use crate::command::inspect::Inspect;
 use crate::command::job::local;
 use crate::command::node::update::bound_services;
 use crate::command::settings::merged;
@@ -22,7 +22,7 @@ pub enum Maintenance {
     /// Schedule a maintenance window during which nodes are drained
     Create(Arguments),
     /// Display detailed information on one or more windows
-    Inspect(KindArgs),
+    Inspect(Inspect),
     /// List windows
     #[command(visible_alias = "list")]
     Ls(ListOptions),
@@ -86,7 +86,7 @@ impl Maintenance {
                 arguments.name
             }
             Maintenance::Inspect(arguments) => {
-                return inspect::typed(arguments, Kind::Maintenance, context).await;
+                return arguments.run(|name| InspectWindow { name }, context).await;
             }
             Maintenance::Ls(listing) => {
                 return list(client.call(ListWindows {}).await?).print(&listing);

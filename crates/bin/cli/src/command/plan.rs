@@ -11,7 +11,6 @@ use gantry_endpoints::plans::{ControlPlan, ListPlans, ListServicePlans};
 use gantry_model::operation_status::{OperationState, OperationStatus, OperationType};
 use gantry_model::plan::{PlanCommand, PlanState, PlanView, StepState};
 use gantry_model::time::Time;
-use jiff::Timestamp;
 
 /// Subcommands of `gantry plan`.
 #[derive(Debug, Subcommand)]
@@ -171,12 +170,7 @@ fn list(views: Vec<PlanView>) -> List {
             ("Steps", format!("{}/{}", plan.current().unwrap_or(plan.steps.len()), plan.steps.len())),
             ("Name", plan.name),
             ("State", plan.state.to_string()),
-            (
-                "Succeeded",
-                plan.succeeded_at
-                    .map(|at| units::ago(Timestamp::now(), Some(at.timestamp())))
-                    .unwrap_or_default(),
-            ),
+            ("Succeeded", plan.succeeded_at.map(units::since).unwrap_or_default()),
             ("Next", plan.next_at.map(Time::timestamp).map(|at| format!("{at:.0}")).unwrap_or_default()),
             ("Message", message.replace('\n', " ")),
         ]);

@@ -41,6 +41,9 @@ pub async fn run(
 ) -> Result<()> {
     if let Err(error) = container(&service, index, context).await {
         let found = if error.is_not_found() { addon::inspect(&service, context).await.ok() } else { None };
+        if found.is_none() && error.is_not_found() {
+            context.notice(format!("The service of an application has the name APPLICATION_{service}."));
+        }
         service = found.ok_or(error)?.service;
     }
     let mut listeners = Vec::new();

@@ -11,6 +11,12 @@ pub fn confirmed(question: &str) -> Result<bool> {
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
+/// Fails unless `force` is set or the user answers yes.
+pub fn require(force: bool, question: &str) -> Result<()> {
+    let refused = || Error::invalid("nothing was changed. To skip the question, use --force");
+    (force || confirmed(question)?).then_some(()).ok_or_else(refused)
+}
+
 /// Runs a deployment, passing on whether the user has confirmed it. If the managers require a confirmation
 /// and there is a terminal, asks for it and runs the deployment again.
 pub async fn with_confirmation(yes: bool, deploy: impl AsyncFn(bool) -> Result<()>) -> Result<()> {

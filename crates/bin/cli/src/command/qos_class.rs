@@ -1,7 +1,7 @@
 //! `gantry qos-class …`
 
 use crate::command::each::call_each;
-use crate::command::inspect::{self, Kind, KindArgs};
+use crate::command::inspect::Inspect;
 use crate::command::settings::merged;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -21,7 +21,7 @@ pub enum QosClass {
     /// Create a QoS class, which services select with the label gantry.class=NAME
     Create(Arguments),
     /// Display detailed information on one or more QoS classes
-    Inspect(KindArgs),
+    Inspect(Inspect),
     /// List QoS classes
     #[command(visible_alias = "list")]
     Ls(ListOptions),
@@ -92,7 +92,7 @@ impl QosClass {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             QosClass::Create(arguments) => create(&arguments, context).await,
-            QosClass::Inspect(arguments) => inspect::typed(arguments, Kind::Class, context).await,
+            QosClass::Inspect(arguments) => arguments.run(|name| InspectQosClass { name }, context).await,
             QosClass::Ls(listing) => list(&listing, context).await,
             QosClass::Rm { names } => call_each(&names, |name| RemoveQosClass { name }, context).await,
             QosClass::Update(arguments) => update(&arguments, context).await,

@@ -1,7 +1,7 @@
 //! `gantry quota …`
 
 use crate::command::each::call_each;
-use crate::command::inspect::{self, Kind, KindArgs};
+use crate::command::inspect::Inspect;
 use crate::command::settings::merged;
 use crate::context::Context;
 use crate::error::Result;
@@ -20,7 +20,7 @@ pub enum Quota {
     /// Create a quota for a team's services and jobs
     Create(Arguments),
     /// Display detailed quota information for one or more teams
-    Inspect(KindArgs),
+    Inspect(Inspect),
     /// List teams with their usage and limits
     #[command(visible_alias = "list")]
     Ls(ListOptions),
@@ -84,7 +84,7 @@ impl Quota {
                 client.call(UpdateQuota { owner: arguments.owner.clone(), body }).await?;
                 arguments.owner
             }
-            Quota::Inspect(arguments) => return inspect::typed(arguments, Kind::Quota, context).await,
+            Quota::Inspect(arguments) => return arguments.run(|owner| InspectQuota { owner }, context).await,
             Quota::Ls(listing) => return list(client.call(ListQuotas {}).await?).print(&listing),
             Quota::Rm { owners } => return call_each(&owners, |owner| RemoveQuota { owner }, context).await,
         };

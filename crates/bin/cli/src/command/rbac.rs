@@ -16,7 +16,7 @@ pub mod user;
 pub mod whoami;
 
 use crate::client::TypedEndpoint;
-use crate::command::inspect;
+use crate::command::inspect::Inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{table, units};
@@ -38,17 +38,6 @@ const GRANTS_HELP: &str = "A GRANT is a comma-separated list of a role or verbs,
   name=NAME          only objects with this name; NAME* matches a prefix
 
 Examples: viewer   deployer,team=shop   use,kind=host-mount,name=/srv/shop";
-
-/// The arguments of `inspect`.
-#[derive(Debug, Args)]
-pub struct Inspect {
-    /// Format output: 'json' or a Go template
-    #[arg(short, long)]
-    format: Option<String>,
-    /// Names of the objects to inspect
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
-}
 
 /// The arguments of `rm`.
 #[derive(Debug, Args)]
@@ -132,25 +121,13 @@ async fn update<S, R, W>(
 ) -> Result<()>
 where
     R: TypedEndpoint<Response: Buffered<Value = RecordView<S>>>,
-    W: TypedEndpoint,
+    W: TypedEndpoint + Clone,
+    S: serde::Serialize,
 {
-    let mut shown = context.client.call(read(name.to_owned())).await?;
-    change(&mut shown.record)?;
-    context.client.call(write(name.to_owned(), Some(shown.version), shown.record)).await?;
+    let write = |RecordView { mut record, version, .. }| {
+        change(&mut record).map(|()| write(name.to_owned(), Some(version), record))
+    };
+    context.client.update_record(read(name.to_owned()), write).await?;
     table::line(name);
     Ok(())
-}
-
-impl Inspect {
-    async fn run<E: TypedEndpoint>(self, request: fn(String) -> E, context: &Context) -> Result<()> {
-        let (mut found, mut missing) = (Vec::new(), Vec::new());
-        for name in self.names {
-            match context.client.parse(request(name).into()).await {
-                Ok(value) => found.push(value),
-                Err(error) if error.is_not_found() => missing.push(error.sentence()),
-                Err(error) => return Err(error),
-            }
-        }
-        inspect::print(&found, &missing, self.format.as_deref())
-    }
 }

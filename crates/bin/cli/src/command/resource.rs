@@ -1,15 +1,18 @@
 //! `gantry resource …`: lists, inspects and removes resources of any kind.
 
-use crate::client::Watch;
+use crate::client::Stored;
+use crate::client::update::merge;
+use crate::command::each::call_each;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::table::{self, List, ListOptions};
+use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Subcommand;
 use gantry_endpoints::resources::{InspectResource, ListKinds, PutResource, RemoveResource};
 use gantry_resources::{KindInfo, RawResource};
-use jiff::Timestamp;
+
+use serde::de::DeserializeOwned;
 
 /// A write of the status also counts as a conflict.
 const MAX_UPDATE_ATTEMPTS: u32 = 30;
@@ -19,14 +22,10 @@ const MAX_UPDATE_ATTEMPTS: u32 = 30;
 pub enum Resource {
     /// Display detailed information on one or more resources
     Inspect {
-        /// Format output: 'json' or a Go template
-        #[arg(short, long)]
-        format: Option<String>,
         /// Resource kind (e.g. quota)
         kind: String,
-        /// Resource names
-        #[arg(value_name = "NAME", required = true)]
-        names: Vec<String>,
+        #[command(flatten)]
+        objects: inspect::Inspect,
     },
     /// List resources of a kind, or list the available kinds
     #[command(visible_alias = "list")]
@@ -61,23 +60,14 @@ pub fn put_request(body: RawResource, dry_run: bool) -> PutResource {
 }
 
 /// Returns the spec and status of a resource, or `None` if it does not exist.
-pub async fn get<R: gantry_resources::Resource>(
+pub async fn get<R: gantry_resources::Resource + DeserializeOwned>(
     name: &str,
     context: &Context,
 ) -> Result<Option<(R, R::Status)>> {
-    let raw = match read::<R>(name, context).await {
-        Err(error) if error.is_not_found() => return Ok(None),
-        found => found?,
-    };
-    let status =
-        gantry_resources::from_value::<Option<R::Status>>(&raw.status).map(Option::unwrap_or_default);
-    let parsed = R::parse(&raw.metadata, &raw.spec).and_then(|spec| Ok(Some((spec, status?))));
-    parsed.map_err(|error| Error::Stream(format!("cannot read {} {name}: {error}", R::NOUN)))
-}
-
-/// Watches a resource.
-pub fn watch<'c, R: gantry_resources::Resource>(name: &str, context: &'c Context) -> Watch<'c, RawResource> {
-    context.client.watch(InspectResource { kind: R::KIND.into(), name: name.into() })
+    match context.client.resource(name).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => found.map(|it| Some((it.spec, it.status))),
+    }
 }
 
 /// Creates or updates a resource.
@@ -90,7 +80,7 @@ pub async fn put<R: gantry_resources::Resource + serde::Serialize>(
 }
 
 /// Changes the spec of a resource. After a concurrent write, `change` runs again on the result.
-pub async fn update<R: gantry_resources::Resource + serde::Serialize>(
+pub async fn update<R: gantry_resources::Resource + serde::Serialize + DeserializeOwned>(
     name: &str,
     change: impl Fn(R) -> Result<R>,
     context: &Context,
@@ -98,9 +88,8 @@ pub async fn update<R: gantry_resources::Resource + serde::Serialize>(
     let mut attempts = 1..MAX_UPDATE_ATTEMPTS;
     loop {
         let stored = read::<R>(name, context).await?;
-        let spec = R::parse(&stored.metadata, &stored.spec)
-            .map_err(|error| Error::Stream(format!("cannot read {} {name}: {error}", R::NOUN)))?;
-        let mut body = RawResource::new(R::KIND, name, &change(spec)?);
+        let spec = merge(&stored.spec, &change(Stored::try_from(&stored)?.spec)?)?;
+        let mut body = RawResource::new(R::KIND, name, &spec);
         (body.metadata.labels, body.metadata.version) = (stored.metadata.labels, stored.metadata.version);
         match context.client.call(put_request(body, false)).await {
             Err(Error::Daemon { status: 409, .. }) if attempts.next().is_some() => {}
@@ -118,14 +107,8 @@ impl Resource {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
-            Self::Inspect { format, kind, names } => {
-                let mut found = Vec::new();
-                for name in names {
-                    found.push(serde_json::json!(
-                        context.client.call(InspectResource { kind: kind.clone(), name }).await?
-                    ));
-                }
-                inspect::print(&found, &[], format.as_deref())
+            Self::Inspect { kind, objects } => {
+                objects.run(|name| InspectResource { kind: kind.clone(), name }, context).await
             }
             Self::Ls { filter, listing, kind } => {
                 let rows = match kind {
@@ -135,11 +118,7 @@ impl Resource {
                 rows.print(&listing)
             }
             Self::Rm { kind, names } => {
-                for name in &names {
-                    context.client.call(RemoveResource { kind: kind.clone(), name: name.clone() }).await?;
-                    table::line(name);
-                }
-                Ok(())
+                call_each(&names, |name| RemoveResource { kind: kind.clone(), name }, context).await
             }
         }
     }
@@ -154,15 +133,12 @@ fn kind_rows(kinds: Vec<KindInfo>) -> List {
 fn resource_rows(resources: &[RawResource]) -> List {
     let columns = [("NAME", "Name"), ("OWNER", "Owner"), ("CREATED", "CreatedAt"), ("UPDATED", "UpdatedAt")];
     let mut rows = List::new(&columns, "Name");
-    let ago = |time: Option<gantry_model::time::Time>| {
-        units::ago(Timestamp::now(), time.map(|time| time.timestamp()))
-    };
     for metadata in resources.iter().map(|resource| &resource.metadata) {
         rows.push([
             ("Name", metadata.name.clone()),
             ("Owner", metadata.owner.as_ref().map(ToString::to_string).unwrap_or_default()),
-            ("CreatedAt", ago(metadata.created_at)),
-            ("UpdatedAt", ago(metadata.updated_at)),
+            ("CreatedAt", units::since(metadata.created_at)),
+            ("UpdatedAt", units::since(metadata.updated_at)),
         ]);
     }
     rows

@@ -24,18 +24,11 @@ pub struct FilteredListing {
 /// Flags of the commands that list Docker's objects, whose columns are shortened.
 #[derive(Debug, Args)]
 pub struct TruncatedListing {
-    /// Filter output based on conditions provided
-    #[arg(short, long)]
-    pub filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    pub format: Option<String>,
+    #[command(flatten)]
+    pub common: FilteredListing,
     /// Do not truncate output
     #[arg(long)]
     pub no_trunc: bool,
-    /// Only display IDs
-    #[arg(short, long)]
-    pub quiet: bool,
 }
 
 /// Applies command-line flags to `settings`. If a flag is given several times, its values are joined into a

@@ -17,7 +17,7 @@ use crate::error::Result;
 use clap::Subcommand;
 use gantry_api::swarm::UnlockBody;
 use gantry_endpoints::cluster::FinalizeUpgrade;
-use gantry_endpoints::docker::{InspectSwarm, LeaveSwarm, UnlockSwarm, UpdateSwarm};
+use gantry_endpoints::docker::{LeaveSwarm, UnlockSwarm};
 
 /// Subcommands of `gantry swarm`.
 #[derive(Debug, Subcommand)]
@@ -53,12 +53,6 @@ pub enum Swarm {
     UnlockKey(unlock_key::Arguments),
     /// Update the swarm
     Update(settings::Settings),
-}
-
-/// Returns an update of the cluster that changes nothing.
-async fn read_update(context: &Context) -> Result<UpdateSwarm> {
-    let cluster = context.client.read_for_update(InspectSwarm {}).await?.cluster;
-    Ok(UpdateSwarm { version: Some(cluster.version.index), body: cluster.spec, ..Default::default() })
 }
 
 impl Swarm {

@@ -77,15 +77,15 @@ impl Names {
 
 /// Prints the tasks that match the filters.
 pub async fn print(view: &View, mut filters: Vec<String>, context: &Context) -> Result<()> {
-    filters.extend(view.listing.filter.iter().cloned());
+    filters.extend(view.listing.common.filter.iter().cloned());
     let tasks = context.client.call(ListTasks { filters: parse_filters(&filters)? }).await?;
     let names = if view.no_resolve { Names::default() } else { Names::read(context).await? };
-    let format = context.format(view.listing.format.as_deref(), "tasksFormat")?;
+    let format = context.format(view.listing.common.format.as_deref(), "tasksFormat")?;
     // Quiet output is passed to other commands, which need full IDs.
-    let whole = view.listing.no_trunc || (view.listing.quiet && format.is_none());
-    let uses = if view.listing.quiet { HashMap::new() } else { qos_class_uses(&tasks, context).await };
+    let whole = view.listing.no_trunc || (view.listing.common.quiet && format.is_none());
+    let uses = if view.listing.common.quiet { HashMap::new() } else { qos_class_uses(&tasks, context).await };
     list(&tasks, &names, &uses, whole, Timestamp::now())
-        .print(&ListOptions { format, quiet: view.listing.quiet })
+        .print(&ListOptions { format, quiet: view.listing.common.quiet })
 }
 
 /// Returns the QoS usage of each task that has a QoS class, keyed by task ID. Nodes sample the usage for one
@@ -95,10 +95,10 @@ async fn qos_class_uses(tasks: &[Task], context: &Context) -> HashMap<String, Qo
     const STATS_CONCURRENCY_AND_TIMEOUT: (usize, Duration) = (64, Duration::from_secs(5));
     let with_class = tasks.iter().filter_map(|task| Some((task, task.spec.class.as_ref()?.name.clone())));
     let ask = async |(task, name): (&Task, String)| {
-        let node = context.client.on_node(task.node_id.as_str());
-        let sample = stats::sample(&node, container_id(task));
         let sample = match task.status.state {
             TaskState::Running => {
+                let node = context.client.on_node(task.node_id.as_str());
+                let sample = stats::sample(&node, container_id(task));
                 tokio::time::timeout(STATS_CONCURRENCY_AND_TIMEOUT.1, sample).await.ok().and_then(Result::ok)
             }
             _ => None,

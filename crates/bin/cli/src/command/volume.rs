@@ -81,27 +81,6 @@ impl Volume {
     }
 }
 
-/// The part of a `volume` resource that commands read. Unlike the resource's own type, it allows the fields
-/// of a newer daemon.
-#[derive(serde::Deserialize)]
-struct Binding {
-    #[serde(rename = "NodeID")]
-    node_id: gantry_model::id::NodeId,
-    #[serde(rename = "Provisional", default)]
-    provisional: bool,
-}
-
-/// Returns where a `volume` resource binds its volume to.
-fn binding(record: &gantry_resources::RawResource) -> Result<Binding> {
-    let invalid = |error| {
-        crate::error::Error::Stream(format!(
-            "cannot read the record of volume {}: {error}",
-            record.metadata.name
-        ))
-    };
-    gantry_resources::from_value(&record.spec).map_err(invalid)
-}
-
 /// If a volume is bound to a node other than the one the client is connected to, returns that node's
 /// hostname. Returns `None` if the daemon cannot look up the binding, for example because the daemon runs on
 /// a worker.

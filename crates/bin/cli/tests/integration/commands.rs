@@ -306,3 +306,64 @@ fn compose_logs_continues_after_an_unreachable_node_but_not_after_a_broken_respo
     assert_eq!(logs("{\"Warnings\": [\"node n2 is down\"]}\n{\"IsLast\": true}\n"), ExitCode::SUCCESS);
     assert_ne!(logs("{\"Warnings\": [\"node n2 is down\"]}\n"), ExitCode::SUCCESS);
 }
+
+#[test]
+fn an_attached_command_fails_if_the_daemon_could_not_wait() {
+    let container = r#"{"Id": "a", "State": {"Running": true}, "Config": {}}"#;
+    let daemon = ScriptedDaemon::start(&[
+        ("GET /containers/a/json", Answer::Plain(200, container)),
+        ("POST /containers/a/attach", Answer::Upgrade(Vec::new())),
+        ("POST /containers/a/start", Answer::Plain(204, "")),
+        ("POST /containers/a/wait", Answer::Plain(200, r#"{"StatusCode": 0, "Error": {"Message": "lost"}}"#)),
+    ]);
+    assert_eq!(daemon.run(&["start", "--attach", "a"]), ExitCode::FAILURE);
+    assert_eq!(daemon.run(&["attach", "a"]), ExitCode::FAILURE);
+    assert_eq!(daemon.asked().iter().filter(|it| it.contains("/wait")).count(), 2);
+}
+
+#[test]
+fn an_empty_response_is_no_success() {
+    for (endpoint, command) in [
+        ("POST /images/create", &["pull", "a"][..]),
+        ("POST /images/a/push", &["push", "a"]),
+        ("GET /version", &["version"]),
+        ("GET /containers/a/stats", &["stats", "--no-stream", "a"]),
+    ] {
+        let daemon = ScriptedDaemon::start(&[(endpoint, Answer::Plain(200, ""))]);
+        assert_eq!(daemon.run(command), ExitCode::FAILURE, "{command:?}");
+        assert!(daemon.asked().iter().any(|it| it.starts_with(endpoint)), "{:?}", daemon.asked());
+    }
+}
+
+#[test]
+fn updates_keep_the_fields_of_a_newer_daemon() {
+    let object = r#"{"ID": "a", "Version": {}, "JoinTokens": {}, "Spec": {"New": 7}}"#;
+    let role = r#"{"Name": "a", "Version": 1, "Grants": [], "New": 7}"#;
+    let channel = r#"{"Kind": "channel", "Metadata": {"Name": "a"}, "Spec": {"Type": "slack", "New": 7}}"#;
+    for (read, body, write, command) in [
+        ("GET /services/a", object, "POST /services/a/update", "service scale -d a=2"),
+        ("GET /services/a", object, "POST /services/a/update", "service update -d --env-add A=1 a"),
+        ("GET /nodes/a", object, "POST /nodes/a/update", "node update --label-add b=c a"),
+        ("GET /swarm", object, "POST /swarm/update", "swarm join-token --rotate -q worker"),
+        ("GET /gantry/roles/a", role, "PUT /gantry/roles/a", "role update --description b a"),
+        (
+            "GET /gantry/resources/channel/a",
+            channel,
+            "PUT /gantry/resources/channel/a",
+            "channel update --severity critical a",
+        ),
+    ] {
+        let daemon =
+            ScriptedDaemon::start(&[(read, Answer::Plain(200, body)), (write, Answer::Plain(200, "{}"))]);
+        let (status, asked) = (daemon.run(&Vec::from_iter(command.split(' '))), daemon.asked());
+        assert_eq!(status, ExitCode::SUCCESS, "{asked:?}");
+        assert!(asked.iter().any(|it| it.starts_with(write) && it.contains(r#""New":7"#)), "{asked:?}");
+    }
+}
+
+#[test]
+fn a_node_with_an_unknown_value_is_shown() {
+    let node = r#"{"ID": "a", "Version": {}, "Spec": {}, "ManagerStatus": {"Reachability": "new"}}"#;
+    let daemon = ScriptedDaemon::start(&[("GET /nodes/a", Answer::Plain(200, node))]);
+    assert_eq!(daemon.run(&["node", "inspect", "--pretty", "a"]), ExitCode::SUCCESS);
+}

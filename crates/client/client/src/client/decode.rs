@@ -4,100 +4,98 @@ use crate::error::{Error, Result};
 use gantry_endpoints::Operation;
 use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
 use serde_json::Value;
-use serde_path_to_error::Segment;
+use serde_path_to_error::{Path, Segment};
 use std::collections::BTreeMap;
 
-/// How many different values of one response may be unknown.
-const MAX_UNKNOWN_VALUES: usize = 16;
+/// How many different fields and values of one response may be unknown.
+const MAX_UNKNOWN: usize = 64;
+/// The fields of Docker's API whose default would misreport an object. The API version fixes their values.
+const STATES: [&str; 3] = ["State", "DesiredState", "Availability"];
 
 /// Decodes the response to the request `name`, and checks its required fields.
 ///
-/// Unknown fields are ignored. In Docker's API, so is a field that is null or has an unknown value, such as a
-/// new state, unless it is required.
+/// Unknown fields are ignored, and null stands for the default. In Docker's API, an unknown value does too,
+/// unless the field is required or a state.
 pub(super) fn decode<T: DeserializeOwned>(body: &[u8], name: &str, operation: &Operation) -> Result<T> {
-    decode_except(body, name, operation, &|_| false)
+    let body = if body.trim_ascii().is_empty() { b"null" } else { body.trim_ascii() };
+    let decoded = check_shape::<T>(body, operation.required_fields).and_then(|()| {
+        serde_json::from_slice(body).or_else(|_| {
+            lenient(serde_json::from_slice(body)?, operation.required_fields, operation.is_docker())
+        })
+    });
+    decoded.map_err(|source| Error::Answer { operation: name.to_owned(), source })
 }
 
-/// Like [`decode`], but ignores no value below a key that `is_strict` accepts.
-pub(super) fn decode_except<T: DeserializeOwned>(
-    body: &[u8],
-    name: &str,
-    operation: &Operation,
-    is_strict: &dyn Fn(&str) -> bool,
-) -> Result<T> {
-    let invalid = |reason: &dyn std::fmt::Display| Error::Answer {
-        operation: name.to_owned(),
-        source: serde_json::Error::custom(reason),
-    };
-    let body = if body.trim_ascii().is_empty() { b"null" } else { body.trim_ascii() };
-    if let Some(key) = missing_key(body, operation) {
-        return Err(invalid(&format!("missing field `{key}`")));
-    }
-    if let Ok(decoded) = serde_json::from_slice(body) {
-        return Ok(decoded);
-    }
-    let (mut document, mut ignored) = (serde_json::from_slice::<Value>(body).map_err(|it| invalid(&it))?, 0);
+/// Decodes a part of a response without its unknown fields. `name` is for the error.
+pub(super) fn from_value<T: DeserializeOwned>(value: &Value, name: &str) -> Result<T> {
+    let decoded = T::deserialize(value).or_else(|_| lenient(value.clone(), &[], false));
+    decoded.map_err(|source| Error::Answer { operation: name.to_owned(), source })
+}
 
-    // dockerd sends an empty list of volumes as null.
-    let required = Vec::from_iter(operation.required_fields.iter().copied().filter(|key| *key != "Volumes"));
-    if operation.is_docker() {
-        remove(&mut document, &required, is_strict, &|_, value| value.is_null());
-    }
+/// Rejects what serde would accept as a struct of defaults: an array, or an object without a required key.
+fn check_shape<T: DeserializeOwned>(body: &[u8], required: &[&'static str]) -> serde_json::Result<()> {
+    type Keys = BTreeMap<String, IgnoredAny>;
+    let objects: Vec<Keys> = match body.first() {
+        Some(b'[') if serde_json::from_str::<T>("{}").is_err() && !required.is_empty() => {
+            serde_json::from_slice(body)?
+        }
+        _ if required.is_empty() => return Ok(()),
+        _ => vec![serde_json::from_slice(body)?],
+    };
+    let missing = required.iter().find(|key| objects.iter().any(|keys| !keys.contains_key(**key)));
+    missing.map_or(Ok(()), |key| Err(serde_json::Error::missing_field(key)))
+}
+
+fn lenient<T: DeserializeOwned>(
+    mut document: Value,
+    required: &[&str],
+    is_docker: bool,
+) -> serde_json::Result<T> {
+    remove(&mut document, required, &|_, value| value.is_null());
+    let mut attempts = 0..MAX_UNKNOWN;
     loop {
         let error = match serde_path_to_error::deserialize(&document) {
             Ok(decoded) => return Ok(decoded),
             Err(error) => error,
         };
-        let field = error.path().iter().try_fold((None, &document), |(_, parent), segment| match segment {
-            Segment::Seq { index } => Some((None, parent.get(index)?)),
-            Segment::Map { key } if !is_strict(key) => Some((Some(key), parent.get(key)?)),
-            _ => None,
-        });
         let reason = error.inner().to_string();
-        let is_unknown = |value: &Value| {
-            operation.is_docker()
-                && (reason.starts_with("unknown variant")
-                    || !reason.starts_with("invalid type") && !value.is_object())
+        let ignored = match field(&document, error.path()).filter(|_| attempts.next().is_some()) {
+            Some((key, value)) if reason.starts_with(&format!("unknown field `{key}`")) => Some((key, value)),
+            // Gantry's additions to Docker's objects have keys with its name, and their own states.
+            Some((key, _)) if STATES.contains(&key) && !error.path().to_string().contains("Gantry") => None,
+            Some((key, value)) if is_docker && is_unknown_value(&reason, value) => Some((key, value)),
+            _ => None,
         };
-        match field.map(|(key, value)| (key, value.clone())) {
-            Some((Some(key), value)) if is_unknown(&value) && ignored < MAX_UNKNOWN_VALUES => {
-                remove(&mut document, &required, is_strict, &|other, it| other == key && *it == value);
-                ignored += 1;
-            }
-            _ => return Err(invalid(&error)),
-        }
+        let Some((key, value)) = ignored.map(|(key, value)| (key, value.clone())) else {
+            return Err(serde_json::Error::custom(error));
+        };
+        // A long list repeats the value.
+        remove(&mut document, required, &|other, it| other == key && *it == value);
     }
 }
 
-fn missing_key(body: &[u8], operation: &Operation) -> Option<&'static str> {
-    type Keys = BTreeMap<String, IgnoredAny>;
-    let required = operation.required_fields;
-    // Other errors are reported when the body is decoded.
-    let objects: Vec<Keys> = match body.first() {
-        _ if required.is_empty() => return None,
-        // serde would read an array as the fields of a struct.
-        Some(b'[') if !operation.id.starts_with("List") => return required.first().copied(),
-        Some(b'[') => serde_json::from_slice(body).ok()?,
-        _ => vec![serde_json::from_slice(body).ok()?],
-    };
-    required.iter().copied().find(|key| objects.iter().any(|keys| !keys.contains_key(*key)))
+/// Returns whether serde's `reason` is about a value of the right type, such as dockerd's size -1.
+fn is_unknown_value(reason: &str, value: &Value) -> bool {
+    reason.starts_with("unknown variant") || !reason.starts_with("invalid type") && !value.is_object()
 }
 
-/// Removes fields by their key and value, except the `required` ones of the outermost objects and what is
-/// below a strict key.
-fn remove(
-    document: &mut Value,
-    required: &[&str],
-    is_strict: &dyn Fn(&str) -> bool,
-    is_meant: &dyn Fn(&str, &Value) -> bool,
-) {
+/// Returns the key and the value at `path`, if it ends in an object.
+fn field<'p, 'd>(document: &'d Value, path: &'p Path) -> Option<(&'p str, &'d Value)> {
+    let (key, value) = path.iter().try_fold((None, document), |(_, parent), segment| match segment {
+        Segment::Seq { index } => Some((None, parent.get(index)?)),
+        Segment::Map { key } => Some((Some(key.as_str()), parent.get(key)?)),
+        _ => None,
+    })?;
+    Some((key?, value))
+}
+
+/// Removes fields by their key and value, except the `required` ones of the outermost objects.
+fn remove(document: &mut Value, required: &[&str], is_meant: &dyn Fn(&str, &Value) -> bool) {
     match document {
-        Value::Array(items) => items.iter_mut().for_each(|item| remove(item, required, is_strict, is_meant)),
+        Value::Array(items) => items.iter_mut().for_each(|item| remove(item, required, is_meant)),
         Value::Object(fields) => {
             fields.retain(|key, value| required.contains(&key.as_str()) || !is_meant(key, value));
-            for (_, value) in fields.iter_mut().filter(|(key, _)| !is_strict(key)) {
-                remove(value, &[], is_strict, is_meant);
-            }
+            fields.values_mut().for_each(|value| remove(value, &[], is_meant));
         }
         _ => {}
     }
@@ -108,7 +106,7 @@ mod tests {
     use super::*;
     use gantry_endpoints::Endpoint;
     use gantry_endpoints::docker::{
-        ImportImage, InspectNode, InspectSwarm, ListTasks, ListVolumes, WaitContainer,
+        ImportImage, InspectNode, InspectService, InspectSwarm, ListTasks, ListVolumes, WaitContainer,
     };
     use gantry_model::task::{Task, TaskState};
 
@@ -141,29 +139,37 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_daemon_adds_is_ignored_unless_it_would_be_written_back() {
-        let new = r#"{"ID": "a", "New": 1, "Slot": null, "Status": {"State": "dreaming", "Err": "why"}}"#;
+    fn what_a_newer_daemon_adds_is_ignored() {
+        let new = r#"{"ID": "a", "New": 1, "Slot": null, "Spec": {"RestartPolicy": {"Condition": "new"}}}"#;
         let all =
-            tasks(&format!(r#"[{}, {{"ID": "b", "Status": {{"State": "running"}}}}]"#, [new; 40].join(",")))
-                .unwrap();
-        assert_eq!((all[39].status.err.as_str(), all[40].status.state), ("why", TaskState::Running));
+            tasks(&format!(r#"[{}, {{"ID": "b", "Status": {{"State": "running"}}}}]"#, [new; 100].join(",")));
+        assert_eq!(all.unwrap()[100].status.state, TaskState::Running);
         assert!(tasks(r#"[{"ID": "a", "Status": {"GantryPendingCause": {"New": 5}}}]"#).is_ok());
-        assert!(tasks(r#"[{"ID": "a", "Spec": {"RestartPolicy": {"Condition": "new"}}}]"#).is_ok());
+        let volume = serde_json::json!({"NodeID": "n", "New": {"A": 1}});
+        assert_eq!(
+            from_value::<gantry_resources::volume::Volume>(&volume, "").unwrap().node_id.as_str(),
+            "n"
+        );
+    }
+
+    #[test]
+    fn an_unknown_state_is_never_shown_as_another() {
+        let error = tasks(r#"[{"ID": "a", "Status": {"State": "dreaming"}}]"#).unwrap_err();
+        assert!(error.contains("[0].Status.State") && error.contains("dreaming"), "{error}");
         let error = error_of::<InspectNode>(r#"{"ID": "a", "Version": {}, "Spec": {"Availability": "new"}}"#);
         assert!(error.contains("Spec.Availability"), "{error}");
+        let service = r#"{"ID": "a", "Version": {}, "Spec": {}, "UpdateStatus": {"State": "new"}}"#;
+        assert!(error_of::<InspectService>(service).contains("UpdateStatus.State"));
     }
 
     fn error_of<E: crate::client::TypedEndpoint>(body: &str) -> String {
-        decode_except::<gantry_endpoints::Output<E>>(body.as_bytes(), "", E::OPERATION, &|key| key == "Spec")
-            .err()
-            .unwrap()
-            .sentence()
+        decode::<gantry_endpoints::Output<E>>(body.as_bytes(), "", E::OPERATION).err().unwrap().sentence()
     }
 
     #[test]
     fn a_required_field_never_gets_its_default() {
         assert!(error_of::<InspectNode>(r#"{"ID": "a", "Version": {}, "Spec": null}"#).contains("Spec"));
-        assert!(error_of::<WaitContainer>("[]").contains("StatusCode"));
+        assert!(error_of::<WaitContainer>("[]").contains("expected a map"));
         for code in ["null", "18446744073709551615"] {
             assert!(
                 error_of::<WaitContainer>(&format!(r#"{{"StatusCode": {code}}}"#)).contains("StatusCode")

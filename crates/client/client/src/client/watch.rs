@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long the managers may be unavailable by default.
-const MAX_OUTAGE: Duration = Duration::from_secs(60);
+pub(super) const MAX_OUTAGE: Duration = Duration::from_secs(60);
 /// The least time between two connections. A daemon that answers only once is polled at this interval.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time without a document, the connection counts as lost. A manager sends one every five seconds.

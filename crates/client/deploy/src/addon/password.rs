@@ -11,9 +11,9 @@ use crate::error::{Error, Result};
 use crate::report;
 use gantry_compose::Variables;
 use gantry_endpoints::addons::InspectAddon;
-use gantry_endpoints::docker::{InspectService, UpdateService};
+
 use gantry_model::operation_status::{OperationState, OperationType};
-use gantry_model::service::Service;
+
 use gantry_resources::addon::{Addon, secret_name};
 use std::time::Duration;
 
@@ -72,22 +72,13 @@ async fn update_clients(name: &str, context: &Context) -> Result<()> {
         Vec::from_iter(addon.clients.into_iter().filter(|it| it.is_outdated).map(|it| it.service))
     };
     for client in outdated(inspect(name, context).await?) {
-        let Service { mut spec, version, .. } =
-            context.client.read_for_update(InspectService { id: client.clone() }).await?;
+        let (service, mut update) = context.client.service_update(&client).await?;
         // An update would run a job again.
-        if spec.mode.is_job() {
+        if service.spec.mode.is_job() {
             continue;
         }
-        spec.task_template.force_update += 1;
-        context
-            .client
-            .call(UpdateService {
-                id: client.clone(),
-                version: Some(version.index),
-                body: spec,
-                ..Default::default()
-            })
-            .await?;
+        update.request.body.task_template.force_update += 1;
+        context.client.update(update, None).await?;
         let is_last = |state| state != OperationState::Running;
         let ended = report::follow(OperationType::ServiceUpdate, &client, is_last, context).await?;
         if ended.state != OperationState::Succeeded {

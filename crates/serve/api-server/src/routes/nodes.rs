@@ -5,7 +5,7 @@ use crate::daemon::Shared;
 use crate::routing::Routes;
 use axum::extract::Path;
 use gantry_api::filters::Filters;
-use gantry_api::swarm::{NodeDetails, Reserved, ResourceHolder};
+use gantry_api::swarm::{NodeDetails, NodeUsage, Reserved, ResourceHolder};
 use gantry_auth::resource::sees_task;
 use gantry_auth::{Principal, forwarded_identity};
 use gantry_endpoints::cluster::ConnectToNode;
@@ -93,12 +93,12 @@ async fn inspect(daemon: Shared, principal: Principal, Path(id): Path<String>) -
         })
     };
     let has_resources = !node.description.resources.generic_resources.is_empty();
-    stream::json(&NodeDetails {
+    let usage = NodeUsage {
         reserved: Reserved { nano_cpus, memory_bytes, disk_bytes, ports },
         disk_capacity: node.disk_bytes().unwrap_or(0),
         holders: has_resources.then(|| holders().collect()),
-        node: shown(node.clone()),
-    })
+    };
+    stream::json(&NodeDetails { node: shown(node.clone()), usage })
 }
 
 async fn update(

@@ -1,5 +1,6 @@
 //! `gantry alert silence`
 
+use crate::client::Stored;
 use crate::command::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -9,8 +10,9 @@ use gantry_deploy::project::ensure_cluster;
 use gantry_endpoints::monitoring::GetStatus;
 use gantry_model::duration;
 use gantry_model::time::Time;
+use gantry_resources::Resource;
 use gantry_resources::silence::Silence;
-use gantry_resources::{Resource, from_value};
+
 use jiff::Timestamp;
 use std::time::Duration;
 
@@ -89,11 +91,9 @@ async fn list(context: &Context) -> Result<List> {
         ("COMMENT", "Comment"),
     ];
     let mut list = List::new(&columns, "ID");
-    for stored in context.client.resources(Silence::KIND, &[]).await? {
-        // A malformed silence has no effect and raises the InvalidResource alert.
-        let Ok(silence) = from_value::<Silence>(&stored.spec) else { continue };
+    for Stored::<Silence> { metadata, spec: silence, .. } in context.resources(&[]).await? {
         list.push([
-            ("ID", stored.metadata.name),
+            ("ID", metadata.name),
             ("Matcher", silence.matcher),
             ("EndsAt", format!("{:.0}", silence.ends_at.timestamp())),
             ("CreatedBy", silence.created_by),

@@ -2,7 +2,7 @@
 
 use super::{ago, read_password, s3_variables};
 use crate::command::swarm::settings::Addresses;
-use crate::command::{inspect, operation, prompt, resource};
+use crate::command::{inspect, operation, prompt};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{table, units};
@@ -14,7 +14,7 @@ use gantry_resources::backup_config::BackupConfig;
 use gantry_resources::recovery::{
     DisasterRecovery, NAME, RecoverRequest, RecoveredService, RecoveryPhase, RecoveryStatus, RecoveryUpdate,
 };
-use gantry_resources::{Resource, from_value};
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -53,8 +53,7 @@ fn pair(text: &str) -> Result<(String, String)> {
 }
 
 async fn status(context: &Context) -> Result<Option<RecoveryStatus>> {
-    let found = context.client.resources(DisasterRecovery::KIND, &[]).await?.pop();
-    Ok(found.and_then(|resource| from_value(&resource.status).ok()))
+    Ok(context.resources::<DisasterRecovery>(&[]).await?.pop().map(|it| it.status))
 }
 
 async fn update(body: RecoveryUpdate, context: &Context) -> Result<()> {
@@ -101,9 +100,7 @@ async fn begin(arguments: &Arguments, context: &Context) -> Result<bool> {
     let plan = context.client.call(RecoverCluster { body: request.clone() }).await?;
     print_plan(&plan);
     if request.dry_run && !arguments.dry_run {
-        if !prompt::confirmed("Recover this cluster here?")? {
-            return Err(Error::invalid("nothing was changed. To skip the question, use --force"));
-        }
+        prompt::require(false, "Recover this cluster here?")?;
         let body = RecoverRequest { dry_run: false, cluster: plan.source, ..request };
         let begun = context.client.call(RecoverCluster { body }).await?;
         begun
@@ -224,7 +221,7 @@ pub async fn confirm(context: &Context) -> Result<()> {
         ));
     }
     update(RecoveryUpdate { confirm: true, ..RecoveryUpdate::default() }, context).await?;
-    resource::watch::<DisasterRecovery>(NAME, context).removed().await?;
+    context.client.watch_resource::<DisasterRecovery>(NAME).removed().await?;
     table::line(
         "Backups, jobs, Git deployments and notifications have resumed. The backups have a new origin.",
     );

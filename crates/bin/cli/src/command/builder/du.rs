@@ -20,7 +20,7 @@ pub struct Arguments {
 /// Prints the build cache records and their disk usage.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let usage = context.client.call(GetDiskUsage { kinds: vec!["build-cache".into()] }).await?;
-    df::build_cache(&usage).print_as(arguments.format.as_deref())?;
+    df::build_cache(&usage, false).print_as(arguments.format.as_deref())?;
     if arguments.format.is_none() {
         table::out(&totals(&usage.build_cache.unwrap_or_default()));
     }
@@ -28,12 +28,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 fn totals(parts: &[BuildCacheRecord]) -> String {
-    let sum = |is_meant: fn(&&BuildCacheRecord) -> bool| -> String {
-        units::size4(parts.iter().filter(is_meant).map(|part| part.size).sum())
-    };
-    // Pruning does not free data that is shared with images.
-    let reclaimable = sum(|part| !part.in_use && !part.shared);
-    format!("\nReclaimable: {reclaimable}\nTotal: {}\n", sum(|_| true))
+    let [reclaimable, total] =
+        [df::reclaimable(parts), parts.iter().map(|it| it.size).sum()].map(units::size4);
+    format!("\nReclaimable: {reclaimable}\nTotal: {total}\n")
 }
 
 #[cfg(test)]

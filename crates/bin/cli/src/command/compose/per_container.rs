@@ -1,18 +1,18 @@
 //! `gantry compose cp`, `top`, `stats`, `port`, `kill`, `pause` and `unpause`: container commands
 //! applied to services on any node.
 
-use super::containers::{self, Container, Nodes};
+use super::containers::{self, Container};
 use super::{Files, project, resources};
-use crate::client::parse_filters;
+
 use crate::command::container::{cp, stats, top};
 use crate::command::each::call_each;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
-use gantry_api::container::ContainerSummary;
+
 use gantry_compose::application::LABEL_SERVICE;
-use gantry_endpoints::docker::{KillContainer, ListContainers, PauseContainer, UnpauseContainer};
+use gantry_endpoints::docker::{KillContainer, PauseContainer, UnpauseContainer};
 
 /// Arguments of `cp`.
 #[derive(Debug, Args)]
@@ -158,20 +158,12 @@ pub async fn top(arguments: Services, files: Files, context: &Context) -> Result
 /// Displays resource usage statistics for the services' containers.
 pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<()> {
     let name = files.name(context).await?;
-    let request = ListContainers {
-        all: arguments.all,
-        filters: parse_filters(&containers::filters(&name))?,
-        ..Default::default()
-    };
-    let mut found = Vec::new();
-    for node in Nodes::all(context).await? {
-        let is_meant = |it: &ContainerSummary| {
-            arguments.services.is_empty()
-                || it.labels.get(LABEL_SERVICE).is_some_and(|key| arguments.services.contains(key))
-        };
-        let own = node.client.call(request.clone()).await?.into_iter().filter(is_meant);
-        found.extend(own.map(|container| (node.client.clone(), container.id)));
-    }
+    let mut found = containers::on_all_nodes(&containers::filters(&name), arguments.all, context).await?;
+    let services = &arguments.services;
+    found.retain(|(it, _)| {
+        services.is_empty() || it.labels.get(LABEL_SERVICE).is_some_and(|key| services.contains(key))
+    });
+    let found = found.into_iter().map(|(container, node)| (node.client, container.id)).collect();
     stats::show(&arguments.view, found, true, context).await
 }
 

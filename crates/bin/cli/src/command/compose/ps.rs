@@ -1,6 +1,6 @@
 //! `gantry compose ps`: lists an application's containers across all nodes.
 
-use super::containers::{Nodes, is_alive};
+use super::containers::{self, Nodes, is_alive};
 use super::{Files, project};
 use crate::client::parse_filters;
 use crate::command::container::ps::row;
@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use gantry_api::container::{ContainerSummary, Port};
 use gantry_compose::application::{LABEL_PROJECT, LABEL_STACK};
 use gantry_deploy::containers::container_id;
-use gantry_endpoints::docker::{ListContainers, ListNodes, ListTasks};
+use gantry_endpoints::docker::{ListNodes, ListTasks};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState};
@@ -186,16 +186,13 @@ impl Containers {
         let known = context.client.call(ListNodes::default()).await?;
         let host = |node: &Node| (node.id.to_string(), node.description.hostname.clone());
         let nodes = Nodes::read(context).await?;
-        let filters = parse_filters(&[format!("label={LABEL_PROJECT}={name}")])?;
-        let request = ListContainers { all: true, filters, ..Default::default() };
+        let filters = &[format!("label={LABEL_PROJECT}={name}")];
         let busy: BTreeSet<&str> =
             tasks.iter().map(|task| task.node_id.as_str()).filter(|id| !id.is_empty()).collect();
-        let ask = |node: &str| {
-            let (node, request) = (nodes.at(node), request.clone());
-            // For an unreachable node, fall back to the managers' task status.
-            async move { node.client.call(request).await.unwrap_or_default() }
-        };
-        let found = join_all(busy.into_iter().map(ask)).await;
+        // For an unreachable node, fall back to the managers' task status.
+        let ask =
+            |node: Context| async move { containers::list(filters, true, &node).await.unwrap_or_default() };
+        let found = join_all(busy.into_iter().map(|id| ask(nodes.at(id)))).await;
         let by_id = found.into_iter().flatten().map(|container| (container.id.clone(), container)).collect();
         let down = known.iter().filter(|node| node.status.state == NodeState::Down);
         let down = down.map(|node| node.id.to_string()).collect();

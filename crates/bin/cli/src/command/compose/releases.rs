@@ -7,11 +7,10 @@ use crate::error::Result;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
-use gantry_deploy::releases::{self, StoredRelease};
+use gantry_deploy::releases;
 use gantry_endpoints::applications::ListReleaseData;
 use gantry_resources::application::api::RollbackRequest;
 use gantry_resources::release::ReleaseState;
-use jiff::Timestamp;
 
 /// Arguments of `gantry releases`.
 #[derive(Debug, Args)]
@@ -42,9 +41,11 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
         true => context.client.call(ListReleaseData { name: name.clone() }).await?,
         false => Vec::new(),
     };
-    let current = releases.iter().rposition(StoredRelease::has_succeeded);
+    let current = releases.iter().rposition(releases::has_succeeded);
     let replaced = match current {
-        Some(index) => releases[index].replaced(&project::services(&name, context).await?).join(", "),
+        Some(index) => {
+            releases::replaced(&releases[index].spec, &project::services(&name, context).await?).join(", ")
+        }
         None => String::new(),
     };
     for (index, release) in releases.iter().enumerate().rev() {
@@ -63,13 +64,10 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
         list.push([
             ("Number", release.spec.number.to_string()),
             ("State", state.to_owned()),
-            (
-                "Created",
-                units::ago(Timestamp::now(), release.metadata.created_at.map(|time| time.timestamp())),
-            ),
+            ("Created", units::since(release.metadata.created_at)),
             ("User", release.spec.user.clone()),
             ("Source", release.spec.source.clone()),
-            ("Services", release.changes(&releases[..index]).join(", ")),
+            ("Services", releases::changes(&release.spec, &releases[..index]).join(", ")),
             ("Snapshot", snapshot.to_owned()),
             ("Reason", reason),
         ]);

@@ -1,6 +1,7 @@
 //! `gantry compose updates`: shows the result of the latest check for new images.
 
 use super::Files;
+use crate::client::Stored;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::List;
@@ -8,9 +9,7 @@ use crate::units;
 use clap::Args;
 use gantry_deploy::{project, releases};
 use gantry_resources::application::LABEL_STACK;
-use gantry_resources::image_update::{ImageUpdate, ImageUpdateStatus};
-use gantry_resources::{Resource, from_value};
-use jiff::Timestamp;
+use gantry_resources::image_update::ImageUpdate;
 
 /// Arguments of `gantry compose updates`.
 #[derive(Debug, Args)]
@@ -23,15 +22,14 @@ pub struct Arguments {
 /// Lists the images that follow a tag.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = files.name(context).await?;
-    let found = context.client.resources(ImageUpdate::KIND, &[format!("label={LABEL_STACK}={name}")]).await?;
-    let Some(resource) = found.into_iter().find(|it| it.metadata.name == name) else {
+    let found = context.resources::<ImageUpdate>(&[format!("label={LABEL_STACK}={name}")]).await?;
+    let Some(Stored { spec, status, .. }) = found.into_iter().find(|it| it.metadata.name == name) else {
         return Err(Error::invalid(format!(
             "image updates are off for {name}. To turn them on, add `x-gantry: {{image-updates: true}}` at the top level of \
              its Compose file, and run `gantry up`"
         )));
     };
-    let spec: ImageUpdate = from_value(&resource.spec).unwrap_or_default();
-    let status: ImageUpdateStatus = from_value(&resource.status).unwrap_or_default();
+
     let last = releases::all(&name, context).await?.pop().filter(|it| it.spec.number != status.release);
     let services = project::services(&name, context).await?;
     let columns = [
@@ -75,7 +73,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
             ("Image", image.tag.clone()),
             ("Current", short(deployed.map_or(&image.current, |(_, digest)| digest))),
             ("Available", short(&image.available)),
-            ("Checked", units::ago(Timestamp::now(), status.checked_at.map(|time| time.timestamp()))),
+            ("Checked", units::since(status.checked_at)),
             ("Status", state.replace(char::is_control, " ")),
         ]);
     }

@@ -2,13 +2,14 @@
 
 use super::containers::Nodes;
 use super::{Files, down, project};
+use crate::command::container::run::begin_wait;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use gantry_deploy::containers::{container_id, slot};
-use gantry_endpoints::docker::WaitContainer;
+
 use gantry_model::task::TaskState;
 use std::collections::BTreeMap;
 
@@ -86,9 +87,9 @@ pub fn ends(of: Vec<ContainerExit>) -> impl Stream<Item = Result<ContainerExit>>
 }
 
 async fn end(known: ContainerExit) -> Result<ContainerExit> {
-    match known.node.client.call(WaitContainer { id: known.id.clone(), condition: None }).await {
+    match begin_wait(&known.id, None, &known.node).await {
         // The container was already removed, so use the exit code recorded by the managers.
         Err(error) if error.is_not_found() => Ok(known),
-        ended => Ok(ContainerExit { code: ended?.status_code, ..known }),
+        ended => Ok(ContainerExit { code: ended?.await?, ..known }),
     }
 }

@@ -5,8 +5,8 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::session::{self, Streams};
 use clap::Args;
-use gantry_api::container::WaitResponse;
-use gantry_endpoints::docker::{InspectContainer, WaitContainer};
+
+use gantry_endpoints::docker::InspectContainer;
 
 /// Arguments of `gantry attach`.
 #[derive(Debug, Args)]
@@ -57,9 +57,8 @@ pub async fn attach(options: Options, name: &str, context: &Context) -> Result<(
         stderr: true,
         detach_keys: crate::terminal::configured_detach_keys(options.detach_keys.as_deref(), context)?,
     };
-    let waiter = client.begin::<WaitResponse>(WaitContainer { id: id.clone(), condition: None }.into());
-    let waiter = gantry_task::spawn(waiter.await?);
+    let waiter = gantry_task::spawn(run_command::begin_wait(&id, None, context).await?);
     let hijacked = run_command::attach(&id, &streams, context).await?;
     let _signals = (options.sig_proxy && !tty).then(|| session::proxy_signals(client.clone(), id.clone()));
-    Error::exit(run_command::until_exit(&id, hijacked, &streams, waiter, context).await?.status_code)
+    run_command::until_exit(&id, hijacked, &streams, waiter, context).await
 }

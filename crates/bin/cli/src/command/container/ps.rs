@@ -32,16 +32,16 @@ pub struct Arguments {
 
 /// Lists containers.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let format = context.format(arguments.listing.format.as_deref(), "psFormat")?;
+    let format = context.format(arguments.listing.common.format.as_deref(), "psFormat")?;
     let size = arguments.size || format.as_deref().is_some_and(|f| f.contains(".Size"));
     let last = if arguments.latest { Some(1) } else { arguments.last.filter(|n| *n > 0) };
-    let filters = parse_filters(&arguments.listing.filter)?;
+    let filters = parse_filters(&arguments.listing.common.filter)?;
     let containers = context
         .client
         .call(ListContainers { all: arguments.all || last.is_some(), size, limit: last, filters })
         .await?;
     list(&containers, &arguments, size, Timestamp::now())
-        .print(&ListOptions { format, quiet: arguments.listing.quiet })
+        .print(&ListOptions { format, quiet: arguments.listing.common.quiet })
 }
 
 fn list(containers: &[ContainerSummary], arguments: &Arguments, size: bool, now: Timestamp) -> List {

@@ -73,26 +73,22 @@ pub async fn run_attached(id: &str, streams: Streams, is_removed: bool, context:
     let hijacked = attach(id, &streams, context).await.map_err(status_125)?;
     let waiter = wait(id, is_removed, context).await.map_err(status_125)?;
     context.client.call(StartContainer { id: id.into() }).await.map_err(start_status)?;
-    let status = until_exit(id, hijacked, &streams, waiter, context).await.map_err(status_125)?;
-    if let Some(error) = status.error.filter(|error| !error.message.is_empty()) {
-        return Err(Error::Stream(error.message).with_status(125));
-    }
-    Error::exit(status.status_code)
+    until_exit(id, hijacked, &streams, waiter, context).await.map_err(status_125)
 }
 
-/// Connects the terminal to a container, and returns the result of `waiter`. Detaching counts as success.
+/// Connects the terminal to a container, and propagates the exit status from `waiter`. Detaching counts as success.
 pub async fn until_exit(
     id: &str,
     hijacked: Hijacked,
     streams: &Streams,
-    waiter: JoinHandle<Result<WaitResponse>>,
+    waiter: JoinHandle<Result<i64>>,
     context: &Context,
-) -> Result<WaitResponse> {
+) -> Result<()> {
     let id = id.to_owned();
     let resize = move |h, w| Call::from(ResizeContainer { id: id.clone(), h, w });
     match session::run(hijacked, streams, context.client.clone(), resize).await? {
-        SessionEnd::Detached => Ok(WaitResponse::default()),
-        SessionEnd::Output => waiter.await.map_err(|e| Error::Stream(e.to_string()))?,
+        SessionEnd::Detached => Ok(()),
+        SessionEnd::Output => Error::exit(waiter.await.map_err(|e| Error::Stream(e.to_string()))??),
     }
 }
 
@@ -104,8 +100,21 @@ pub async fn attach(id: &str, streams: &Streams, context: &Context) -> Result<Hi
 
 /// Starts waiting for a container's next exit or removal. Call this function before starting the container so
 /// that an immediate exit is not missed.
-pub async fn wait(id: &str, removed: bool, context: &Context) -> Result<JoinHandle<Result<WaitResponse>>> {
+pub async fn wait(id: &str, removed: bool, context: &Context) -> Result<JoinHandle<Result<i64>>> {
     let condition = if removed { "removed" } else { "next-exit" };
-    let request = WaitContainer { id: id.into(), condition: Some(condition.into()) };
-    Ok(gantry_task::spawn(context.client.begin(request.into()).await?))
+    Ok(gantry_task::spawn(begin_wait(id, Some(condition), context).await?))
+}
+
+/// Returns the future of a container's exit code, once the daemon has begun to wait for `condition`.
+pub async fn begin_wait(
+    id: &str,
+    condition: Option<&str>,
+    context: &Context,
+) -> Result<impl Future<Output = Result<i64>> + use<>> {
+    let request = WaitContainer { id: id.into(), condition: condition.map(str::to_owned) };
+    let response = context.client.begin(request.into()).await?;
+    Ok(async {
+        let WaitResponse { status_code, error } = response.await?;
+        error.filter(|it| !it.message.is_empty()).map_or(Ok(status_code), |it| Err(Error::Stream(it.message)))
+    })
 }

@@ -48,5 +48,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let hijacked = run_command::attach(&id, &streams, context).await?;
     let waiter = run_command::wait(&id, container.host_config.auto_remove, context).await?;
     client.call(StartContainer { id: id.clone() }).await.map_err(start_status)?;
-    Error::exit(run_command::until_exit(&id, hijacked, &streams, waiter, context).await?.status_code)
+    run_command::until_exit(&id, hijacked, &streams, waiter, context).await
 }

@@ -106,8 +106,7 @@ async fn follow(client: Arc<Client>, name: String, latest: LatestSamples) -> Res
 
 /// Returns one sample of a container's resource usage.
 pub async fn sample(client: &Client, id: &str) -> Result<StatsResponse> {
-    let sample = client.stream(ContainerStats { id: id.into(), stream: Some(false) }).await?.next().await?;
-    Ok(sample.unwrap_or_default())
+    client.parse(ContainerStats { id: id.into(), stream: Some(false) }.into()).await
 }
 
 /// Builds the statistics table, adding QoS columns only if a container has a QoS class.

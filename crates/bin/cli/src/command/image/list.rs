@@ -32,7 +32,7 @@ pub struct Arguments {
 
 /// Lists images.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let mut filters = arguments.listing.filter.clone();
+    let mut filters = arguments.listing.common.filter.clone();
     filters.extend(arguments.repository.iter().map(|name| format!("reference={name}")));
     let request =
         ListImages { all: arguments.all, manifests: arguments.tree, filters: parse_filters(&filters)? };
@@ -40,8 +40,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.tree {
         return tree(&images, arguments.listing.no_trunc).print_as(None);
     }
-    let format = context.format(arguments.listing.format.as_deref(), "imagesFormat")?;
-    list(&images, &arguments, Timestamp::now()).print(&ListOptions { format, quiet: arguments.listing.quiet })
+    let format = context.format(arguments.listing.common.format.as_deref(), "imagesFormat")?;
+    list(&images, &arguments, Timestamp::now())
+        .print(&ListOptions { format, quiet: arguments.listing.common.quiet })
 }
 
 fn list(images: &[ImageSummary], arguments: &Arguments, now: Timestamp) -> List {

@@ -8,7 +8,7 @@ use crate::table;
 use clap::Args;
 use gantry_endpoints::resources::CheckIngressConfig;
 use gantry_model::ingress_config::IngressConfig;
-use gantry_resources::{Metadata, Resource};
+use gantry_resources::{RawResource, Resource};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -38,7 +38,7 @@ pub struct Import {
 impl Import {
     pub(super) async fn run(
         self,
-        metadata: Metadata,
+        stored: RawResource,
         mut config: IngressConfig,
         context: &Context,
     ) -> Result<()> {
@@ -72,12 +72,12 @@ impl Import {
             )));
         }
         let spec = json!(config);
-        IngressConfig::parse(&metadata, &spec)
+        IngressConfig::parse(&stored.metadata, &spec)
             .map_err(|error| Error::invalid(format!("nothing was imported: {error}")))?;
         if self.dry_run {
             return inspect::print(&[spec], &[], None);
         }
-        store(metadata, &config, context).await?;
+        store(stored, &config, context).await?;
         table::line(
             "Imported. To check the result, run `gantry ingress inspect` and `gantry service hosts`.",
         );

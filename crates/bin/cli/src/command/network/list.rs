@@ -9,7 +9,10 @@ use crate::units;
 use gantry_endpoints::docker::ListNetworks;
 
 /// Lists networks.
-pub async fn run(arguments: TruncatedListing, context: &Context) -> Result<()> {
+pub async fn run(
+    TruncatedListing { common: arguments, no_trunc }: TruncatedListing,
+    context: &Context,
+) -> Result<()> {
     let mut networks =
         context.client.call(ListNetworks { filters: parse_filters(&arguments.filter)? }).await?;
     let format = context.format(arguments.format.as_deref(), "networksFormat")?;
@@ -25,7 +28,7 @@ pub async fn run(arguments: TruncatedListing, context: &Context) -> Result<()> {
             ]);
     for network in networks {
         list.push([
-            ("ID", if arguments.no_trunc { network.id } else { units::short_id(&network.id) }),
+            ("ID", if no_trunc { network.id } else { units::short_id(&network.id) }),
             ("Name", network.name),
             ("Driver", network.driver),
             ("Scope", network.scope),

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::host::Ssh;
 use clap::Args;
-use gantry_endpoints::docker::{GetInfo, InspectNode, InspectSwarm};
+use gantry_endpoints::docker::{GetInfo, InspectNode};
 use gantry_model::node::{Availability, Node, NodeRole, NodeState, Reachability};
 use gantry_resources::node_rollout::INSTALL_PACKAGE;
 use std::path::{Path, PathBuf};
@@ -65,8 +65,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             "cannot add nodes: this node is not in a cluster. Run `gantry swarm init` first",
         ));
     }
-    let tokens = context.client.call(InspectSwarm {}).await?.join_tokens;
-    let token = if arguments.role == NodeRole::Manager { tokens.manager } else { tokens.worker };
+    let token = crate::command::swarm::join_token::token(arguments.role, context).await?;
     if token.is_empty() {
         return Err(Error::invalid("cannot add nodes: you may not read the cluster's join tokens"));
     }

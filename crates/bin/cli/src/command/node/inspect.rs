@@ -7,8 +7,9 @@ use crate::error::Result;
 use crate::table;
 use crate::table::capital;
 use crate::units;
-use gantry_api::swarm::NodeDetails;
-use gantry_endpoints::docker::InspectNodeDetails;
+use gantry_api::swarm::NodeUsage;
+use gantry_endpoints::docker::InspectNodeUsage;
+use gantry_model::node::Node;
 
 /// Prints nodes as JSON, or in human-readable form with `--pretty`.
 pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
@@ -16,16 +17,13 @@ pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
         return inspect::typed(arguments, Kind::Node, context).await;
     }
     for name in &arguments.names {
-        let node = context
-            .client
-            .call(InspectNodeDetails { id: inspect::node_reference(name, context).await? })
-            .await?;
-        table::out(&pretty(&node));
+        let node = inspect::node(name, context).await?;
+        table::out(&pretty(&node, &context.client.call(InspectNodeUsage { id: node.id.to_string() }).await?));
     }
     Ok(())
 }
 
-fn pretty(NodeDetails { node, reserved, disk_capacity, holders }: &NodeDetails) -> String {
+fn pretty(node: &Node, NodeUsage { reserved, disk_capacity, holders }: &NodeUsage) -> String {
     let (mut out, description) = (String::new(), &node.description);
     let mut line = |label: &str, value: &str| out.push_str(&format!("{:<24}{value}\n", format!("{label}:")));
     line("ID", node.id.as_str());

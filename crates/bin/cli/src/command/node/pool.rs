@@ -1,16 +1,17 @@
 //! `gantry node pool …`
 
-use crate::command::each::each;
+use crate::client::Stored;
+
 use crate::command::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::{Args, Subcommand};
+use gantry_endpoints::resources::InspectResource;
 use gantry_model::duration;
-use gantry_resources::node_pool::{MachinePhase, NodePool, NodePoolStatus, ScheduledMinimum};
-use gantry_resources::{Resource, from_value};
-use jiff::Timestamp;
+use gantry_resources::Resource;
+use gantry_resources::node_pool::{MachinePhase, NodePool, ScheduledMinimum};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -140,17 +141,10 @@ impl Pool {
             Self::Ls(listing) => pools(context).await?.print(&listing),
             Self::Ps { listing, pool } => machines(pool.as_deref(), context).await?.print(&listing),
             Self::Rm { names } => {
-                each(&names, async |name| {
-                    resource::remove::<NodePool>(name, context).await.map(|()| Some(name.to_owned()))
-                })
-                .await
+                resource::Resource::Rm { kind: NodePool::KIND.into(), names }.run(context).await
             }
         }
     }
-}
-
-async fn get(name: &str, context: &Context) -> Result<(NodePool, NodePoolStatus)> {
-    resource::get(name, context).await?.ok_or_else(|| Error::invalid(format!("no such node pool: {name}")))
 }
 
 /// Creates a pool, and fails if its provider does not work.
@@ -164,10 +158,10 @@ async fn create(provider: String, settings: &Settings, context: &Context) -> Res
         )));
     }
     resource::put(name, &settings.apply(NodePool { provider, ..NodePool::default() })?, context).await?;
-    let mut watch = resource::watch::<NodePool>(name, context);
-    let checked = watch.find(|it| from_value::<NodePoolStatus>(&it.status).ok());
-    if let Ok(status) = tokio::time::timeout(CHECK_TIMEOUT, checked).await
-        && let Some(error) = Some(status?.list_error).filter(|it| !it.is_empty())
+    let mut watch = context.client.watch(InspectResource { kind: NodePool::KIND.into(), name: name.clone() });
+    let checked = watch.find(|it| (!it.status.is_null()).then(|| Stored::<NodePool>::try_from(&it)));
+    if let Ok(pool) = tokio::time::timeout(CHECK_TIMEOUT, checked).await
+        && let Some(error) = Some(pool??.status.list_error).filter(|it| !it.is_empty())
     {
         resource::remove::<NodePool>(name, context).await?;
         // The user's next command is probably another attempt with this name.
@@ -176,16 +170,6 @@ async fn create(provider: String, settings: &Settings, context: &Context) -> Res
     }
     table::line(name);
     Ok(())
-}
-
-/// Returns each pool's name, spec and status, and whether it is being removed.
-async fn all(context: &Context) -> Result<Vec<(String, NodePool, NodePoolStatus, bool)>> {
-    let found = context.client.resources(NodePool::KIND, &[]).await?.into_iter().map(|it| {
-        let (spec, status) =
-            (from_value(&it.spec).unwrap_or_default(), from_value(&it.status).unwrap_or_default());
-        (it.metadata.name, spec, status, it.metadata.deleted_at.is_some())
-    });
-    Ok(found.collect())
 }
 
 async fn pools(context: &Context) -> Result<List> {
@@ -199,17 +183,17 @@ async fn pools(context: &Context) -> Result<List> {
         ("STATUS", "Status"),
     ];
     let mut list = List::new(&columns, "Name");
-    for (name, spec, status, is_removed) in all(context).await? {
+    for Stored::<NodePool> { metadata, spec, status } in context.resources(&[]).await? {
         let is_running = |it: &&gantry_resources::node_pool::Machine| {
             it.phase == MachinePhase::Running && it.unhealthy_since.is_none()
         };
         let running = status.machines.values().filter(is_running).count();
-        let removing = if is_removed { "removing" } else { "" };
+        let removing = if metadata.deleted_at.is_some() { "removing" } else { "" };
         let remarks =
             [removing, &status.list_error, &status.create_error].into_iter().filter(|it| !it.is_empty());
         list.push([
             ("Status", Vec::from_iter(remarks).join("; ")),
-            ("Name", name),
+            ("Name", metadata.name),
             ("Provider", spec.provider),
             ("Running", format!("{running}/{}", status.machines.len())),
             ("Min", spec.min.to_string()),
@@ -221,15 +205,15 @@ async fn pools(context: &Context) -> Result<List> {
 }
 
 async fn machines(only: Option<&str>, context: &Context) -> Result<List> {
-    if let Some(name) = only {
-        get(name, context).await?;
+    let mut pools = context.resources::<NodePool>(&[]).await?;
+    pools.retain(|it| only.is_none_or(|name| it.metadata.name == name));
+    if let Some(name) = only.filter(|_| pools.is_empty()) {
+        return Err(Error::invalid(format!("no such node pool: {name}")));
     }
     let columns =
         [("NAME", "Name"), ("POOL", "Pool"), ("PHASE", "Phase"), ("SINCE", "Since"), ("STATUS", "Status")];
     let mut list = List::new(&columns, "Name");
-    for (pool, _, status, _) in
-        all(context).await?.into_iter().filter(|it| only.is_none_or(|name| it.0 == name))
-    {
+    for Stored { metadata, status, .. } in pools {
         let mut machines = Vec::from_iter(status.machines);
         machines.sort_by(|a, b| units::natural(&a.0, &b.0));
         for (name, machine) in machines {
@@ -241,9 +225,9 @@ async fn machines(only: Option<&str>, context: &Context) -> Result<List> {
             };
             list.push([
                 ("Name", name),
-                ("Pool", pool.clone()),
+                ("Pool", metadata.name.clone()),
                 ("Phase", format!("{:?}", machine.phase)),
-                ("Since", units::ago(Timestamp::now(), Some(machine.since.timestamp()))),
+                ("Since", units::since(machine.since)),
                 ("Status", remark.to_owned()),
             ]);
         }

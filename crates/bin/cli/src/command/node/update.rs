@@ -7,9 +7,9 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{syntax, table};
 use clap::Args;
-use gantry_endpoints::docker::{InspectNode, ListTasks, UpdateNode};
+use gantry_endpoints::docker::ListTasks;
 use gantry_endpoints::resources::ListBoundVolumes;
-use gantry_model::node::{Availability, Node, NodeRole, NodeSpec};
+use gantry_model::node::{Availability, NodeRole, NodeSpec};
 use gantry_model::task::Task;
 use gantry_resources::volume::Volume;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Arguments {
     /// Availability of the node ("active", "pause", "drain")
     #[arg(long)]
-    availability: Option<String>,
+    availability: Option<Availability>,
     /// Add or update a node label (key=value)
     #[arg(long)]
     label_add: Vec<String>,
@@ -34,14 +34,14 @@ pub struct Arguments {
     name: Option<String>,
     /// Role of the node ("worker", "manager")
     #[arg(long)]
-    role: Option<String>,
+    role: Option<NodeRole>,
     /// Node name or ID
     node: String,
 }
 
 /// Updates a node.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let is_drain = arguments.availability.as_deref() == Some("drain");
+    let is_drain = arguments.availability == Some(Availability::Drain);
     if arguments.move_volumes {
         if !is_drain {
             return Err(Error::invalid("--move-volumes requires --availability drain"));
@@ -113,27 +113,8 @@ fn is_pinned(task: &Task) -> bool {
 }
 
 fn apply(arguments: &Arguments, spec: &mut NodeSpec) -> Result<()> {
-    match arguments.availability.as_deref() {
-        None => {}
-        Some("active") => spec.availability = Availability::Active,
-        Some("pause") => spec.availability = Availability::Pause,
-        Some("drain") => spec.availability = Availability::Drain,
-        Some(other) => {
-            return Err(Error::invalid(format!(
-                "invalid availability {other:?}, only active, pause and drain are supported"
-            )));
-        }
-    }
-    match arguments.role.as_deref() {
-        None => {}
-        Some("worker") => spec.role = NodeRole::Worker,
-        Some("manager") => spec.role = NodeRole::Manager,
-        Some(other) => {
-            return Err(Error::invalid(format!(
-                "invalid role {other:?}, only worker and manager are supported"
-            )));
-        }
-    }
+    spec.availability = arguments.availability.unwrap_or(spec.availability);
+    spec.role = arguments.role.unwrap_or(spec.role);
     if let Some(name) = &arguments.name {
         spec.name.clone_from(name);
     }
@@ -152,8 +133,7 @@ pub async fn change(
     context: &Context,
     operation: impl Fn(&mut NodeSpec) -> Result<()>,
 ) -> Result<()> {
-    let request = InspectNode { id: inspect::node_reference(node, context).await? };
-    let Node { id, version, mut spec, .. } = context.client.read_for_update(request).await?;
-    operation(&mut spec)?;
-    context.client.call(UpdateNode { id: id.to_string(), version: Some(version.index), body: spec }).await
+    let mut update = context.client.node_update(inspect::node_reference(node, context).await?).await?;
+    operation(&mut update.request.body)?;
+    context.client.update(update, None).await
 }

@@ -12,7 +12,10 @@ use gantry_endpoints::docker::ListPlugins;
 const MAX_DESCRIPTION_LEN: usize = 45;
 
 /// Lists plugins.
-pub async fn run(arguments: TruncatedListing, context: &Context) -> Result<()> {
+pub async fn run(
+    TruncatedListing { common: arguments, no_trunc }: TruncatedListing,
+    context: &Context,
+) -> Result<()> {
     let plugins = context.client.call(ListPlugins { filters: parse_filters(&arguments.filter)? }).await?;
     let columns = [("ID", "ID"), ("NAME", "Name"), ("DESCRIPTION", "Description"), ("ENABLED", "Enabled")];
     let mut list = List::new(&columns, "ID").with_fields(&[("IMAGE", "PluginReference")]);
@@ -20,7 +23,7 @@ pub async fn run(arguments: TruncatedListing, context: &Context) -> Result<()> {
         let mut id = plugin.id;
         let mut description: String =
             plugin.config.description.chars().filter(|it| !it.is_control()).collect();
-        if !arguments.no_trunc {
+        if !no_trunc {
             id = units::short_id(&id);
             description = units::ellipsis(&description, MAX_DESCRIPTION_LEN);
         }

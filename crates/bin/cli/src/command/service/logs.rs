@@ -105,7 +105,7 @@ enum Source<'a> {
     Task(&'a Task),
 }
 
-/// Prints a stream of Docker's API. `spec` is that of its tasks.
+/// Prints a stream of Docker's API.
 async fn stream(source: Source<'_>, arguments: &Arguments, context: &Context) -> Result<()> {
     let (id, spec) = match source {
         Source::Service(it) => (it.id.to_string(), &it.spec.task_template),

@@ -1,13 +1,13 @@
 //! `gantry service promote`, `gantry service abort` and `gantry service rollback`
 
 use crate::command::service::converge;
-use crate::command::service::update::{request, send};
+use crate::command::service::update::send;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
 use gantry_endpoints::applications::{AbortServiceUpdate, PromoteService};
-use gantry_endpoints::docker::{InspectService, UpdateService};
+use gantry_endpoints::docker::InspectService;
 
 /// Arguments of `gantry service promote`, `gantry service abort` and `gantry service rollback`.
 #[derive(Debug, Args)]
@@ -50,8 +50,9 @@ pub async fn abort(Arguments { detach, quiet, service }: Arguments, context: &Co
 
 /// Rolls a service back to its previous spec.
 pub async fn rollback(arguments: Arguments, context: &Context) -> Result<()> {
-    let service = context.client.read_for_update(InspectService { id: arguments.service.clone() }).await?;
-    send(UpdateService { rollback: Some("previous".into()), ..request(&service) }, None, context).await?;
+    let (service, mut update) = context.client.service_update(&arguments.service).await?;
+    update.request.rollback = Some("previous".into());
+    send(update, None, context).await?;
     table::line(&arguments.service);
     if arguments.detach {
         return Ok(());

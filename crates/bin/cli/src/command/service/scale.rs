@@ -1,12 +1,12 @@
 //! `gantry service scale`
 
 use crate::command::service::converge;
-use crate::command::service::update::{request, send};
+use crate::command::service::update::send;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
-use gantry_endpoints::docker::InspectService;
+
 use gantry_model::service::ServiceMode;
 
 /// Arguments of `gantry service scale`.
@@ -53,16 +53,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 async fn scale(name: &str, count: u64, context: &Context) -> Result<String> {
-    let mut update = request(&context.client.read_for_update(InspectService { id: name.into() }).await?);
-    match &mut update.body.mode {
+    let (service, mut update) = context.client.service_update(name).await?;
+    match &mut update.request.body.mode {
         ServiceMode::Replicated { replicas } => *replicas = count,
         ServiceMode::ReplicatedJob { total_completions, .. } => *total_completions = count,
         ServiceMode::Global | ServiceMode::GlobalJob => {
             return Err(Error::invalid("scale can only be used with replicated or replicated-job mode"));
         }
     }
-    let id = update.id.clone();
-    send(update, None, context).await.map(|()| id)
+
+    send(update, None, context).await.map(|()| service.id.to_string())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! `gantry service update`
 
+use crate::client::update::Update;
 use crate::command::service::create::{attachment, host_line, preference, reserve};
 use crate::command::service::{converge, files, resolve, settings::Settings};
 use crate::context::Context;
@@ -7,8 +8,8 @@ use crate::error::{Error, Result};
 use crate::syntax::{self, device, environment, mount, port};
 use crate::table;
 use clap::Args;
-use gantry_endpoints::docker::{InspectImage, InspectNetwork, InspectService, UpdateService};
-use gantry_model::service::{ContainerSpec, NetworkAttachmentConfig, PortConfig, Service, ServiceSpec};
+use gantry_endpoints::docker::{InspectImage, InspectNetwork, UpdateService};
+use gantry_model::service::{ContainerSpec, NetworkAttachmentConfig, PortConfig, ServiceSpec};
 
 /// Arguments of `gantry service update`.
 #[derive(Debug, Args)]
@@ -156,14 +157,14 @@ pub async fn update(
     more: impl AsyncFnOnce(&mut ServiceSpec) -> Result<()>,
     context: &Context,
 ) -> Result<()> {
-    let current = context.client.read_for_update(InspectService { id: arguments.service.clone() }).await?;
-    let mut spec = current.spec.clone();
-    apply(arguments, &mut spec)?;
-    more(&mut spec).await?;
-    for text in &arguments.mount_add {
-        context.check_bind_source(&mount::parse(text)?.source);
-    }
+    let (current, mut update) = context.client.service_update(&arguments.service).await?;
+    let UpdateService { body: spec, auth_from, rollback, .. } = &mut update.request;
+    apply(arguments, spec)?;
+    more(spec).await?;
     if let Some(container) = &mut spec.task_template.container_spec {
+        let is_old =
+            |it: &&_| current.spec.task_template.container_spec.iter().any(|old| old.mounts.contains(it));
+        container.mounts.iter().filter(|it| !is_old(it)).for_each(|it| context.check_bind_source(&it.source));
         if current.spec.task_template.image() != container.image {
             container.image_id.clear();
             spec.task_template.placement.platforms.clear();
@@ -186,14 +187,14 @@ pub async fn update(
     }
     change_networks(arguments, &mut spec.task_template.networks, context).await?;
     if arguments.image.is_some() && !arguments.settings.no_resolve_image {
-        resolve::pin(&mut spec, context).await?;
+        resolve::pin(spec, context).await?;
     }
-    let image = spec.task_template.container_spec.as_ref().map(|c| c.image.clone()).unwrap_or_default();
+    let image = spec.task_template.image();
     let auth =
-        if arguments.settings.with_registry_auth { context.config()?.header_for(&image)? } else { None };
-    let auth_from = (!arguments.settings.with_registry_auth).then(|| "spec".to_owned());
-    let rollback = arguments.rollback.then(|| "previous".to_owned());
-    send(UpdateService { auth_from, rollback, body: spec, ..request(&current) }, auth, context).await?;
+        if arguments.settings.with_registry_auth { context.config()?.header_for(image)? } else { None };
+    *auth_from = (!arguments.settings.with_registry_auth).then(|| "spec".to_owned());
+    *rollback = arguments.rollback.then(|| "previous".to_owned());
+    send(update, auth, context).await?;
     table::line(&arguments.service);
     if arguments.settings.detach {
         return Ok(());
@@ -201,15 +202,9 @@ pub async fn update(
     converge::wait(current.id.as_str(), arguments.settings.quiet, context).await
 }
 
-/// Returns an update that changes nothing, unless the service has changed since it was read.
-pub fn request(service: &Service) -> UpdateService {
-    let (id, version) = (service.id.to_string(), Some(service.version.index));
-    UpdateService { id, version, body: service.spec.clone(), ..Default::default() }
-}
-
 /// Sends an update and prints its warnings.
-pub async fn send(request: UpdateService, auth: Option<String>, context: &Context) -> Result<()> {
-    let response = context.client.call_with_auth(request, auth).await?;
+pub async fn send(update: Update<UpdateService>, auth: Option<String>, context: &Context) -> Result<()> {
+    let response = context.client.update(update, auth).await?;
     response.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     Ok(())
 }

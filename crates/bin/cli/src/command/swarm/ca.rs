@@ -25,18 +25,20 @@ pub struct Arguments {
 /// Prints the root CA certificate, after rotating it if requested.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.rotate {
-        let mut update = super::read_update(context).await?;
-        update.body.ca_config.force_rotate += 1;
-        context.client.call(update).await?;
+        let mut update = context.client.swarm_update().await?;
+        update.request.body.ca_config.force_rotate += 1;
+        context.client.update(update, None).await?;
         if arguments.detach {
             return Ok(());
         }
-        match operation::wait(OperationType::CaRotation, DEFAULT_NAME, &context.quiet(arguments.quiet)).await
-        {
+        let context = &context.quiet(arguments.quiet);
+        match operation::wait(OperationType::CaRotation, DEFAULT_NAME, context).await {
             Err(error) if error.is_unknown_endpoint() => {
-                while context.client.call(InspectSwarm {}).await?.cluster.root_rotation_in_progress {
-                    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-                }
+                context.progress(
+                    "Waiting until all nodes have new certificates. It continues if you press Ctrl-C.",
+                );
+                let mut watch = context.client.watch(InspectSwarm {});
+                watch.find(|it| (!it.cluster.root_rotation_in_progress).then_some(())).await?;
             }
             ended => drop(ended?),
         }

@@ -2,7 +2,7 @@
 
 use crate::command::inspect;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::table;
 use clap::Args;
 use gantry_endpoints::docker::InspectSwarm;
@@ -19,19 +19,17 @@ pub struct Arguments {
     rotate: bool,
     /// Role of the nodes that join with the token
     #[arg(value_name = "worker|manager")]
-    role: String,
+    role: NodeRole,
 }
 
 /// Prints a join token, optionally rotating it first.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let unknown =
-        |_| Error::invalid(format!("unknown role {:?}: expected worker or manager", arguments.role));
-    let role: NodeRole = arguments.role.parse().map_err(unknown)?;
+    let role = arguments.role;
     if arguments.rotate {
-        let mut update = super::read_update(context).await?;
-        update.rotate_worker_token = role == NodeRole::Worker;
-        update.rotate_manager_token = role == NodeRole::Manager;
-        context.client.call(update).await?;
+        let mut update = context.client.swarm_update().await?;
+        update.request.rotate_worker_token = role == NodeRole::Worker;
+        update.request.rotate_manager_token = role == NodeRole::Manager;
+        context.client.update(update, None).await?;
         if !arguments.quiet {
             table::line(&format!("Successfully rotated {role} join token.\n"));
         }
@@ -52,7 +50,8 @@ pub async fn command(context: &Context, role: NodeRole) -> Result<String> {
     Ok(format!("{} swarm join --token {token} {address}", crate::name::get().word()))
 }
 
-async fn token(role: NodeRole, context: &Context) -> Result<String> {
+/// Returns the token for a role, which is empty if the user may not read it.
+pub async fn token(role: NodeRole, context: &Context) -> Result<String> {
     let tokens = context.client.call(InspectSwarm {}).await?.join_tokens;
     Ok(if role == NodeRole::Manager { tokens.manager } else { tokens.worker })
 }

@@ -4,7 +4,7 @@ use super::store::{Access, in_doubt};
 use crate::client::Call;
 use crate::command::prompt;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::table;
 use clap::Args;
 use gantry_endpoints::cluster::RepairStore;
@@ -45,9 +45,7 @@ impl Confirmation {
         if self.dry_run {
             return Ok(());
         }
-        if !self.force && !prompt::confirmed("Are you sure you want to continue?")? {
-            return Err(Error::invalid("nothing was changed. To skip the confirmation prompt, use --force"));
-        }
+        prompt::require(self.force, "Are you sure you want to continue?")?;
         context.client.execute(call(false)).await.map_err(in_doubt)?;
         table::line(&format!("\nThe swarm is {done}. This manager is now the leader."));
         Ok(())

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
-use gantry_endpoints::docker::{GetUnlockKey, UpdateSwarm};
+use gantry_endpoints::docker::GetUnlockKey;
 
 /// Arguments of `gantry swarm unlock-key`.
 #[derive(Debug, Args)]
@@ -20,11 +20,12 @@ pub struct Arguments {
 /// Prints the manager unlock key, optionally rotating it first.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.rotate {
-        let update = super::read_update(context).await?;
-        if !update.body.encryption_config.auto_lock_managers {
+        let mut update = context.client.swarm_update().await?;
+        if !update.request.body.encryption_config.auto_lock_managers {
             return Err(Error::invalid("cannot rotate because autolock is not turned on"));
         }
-        context.client.call(UpdateSwarm { rotate_unlock_key: true, ..update }).await?;
+        update.request.rotate_unlock_key = true;
+        context.client.update(update, None).await?;
         if !arguments.quiet {
             table::line("Successfully rotated manager unlock key.\n");
         }

@@ -8,13 +8,13 @@ use gantry_endpoints::docker::GetUnlockKey;
 
 /// Updates the cluster settings.
 pub async fn run(settings: Settings, context: &Context) -> Result<()> {
-    let mut update = super::read_update(context).await?;
-    let was_locked = update.body.encryption_config.auto_lock_managers;
-    if !settings.apply(&mut update.body)? {
+    let mut update = context.client.swarm_update().await?;
+    let was_locked = update.request.body.encryption_config.auto_lock_managers;
+    if !settings.apply(&mut update.request.body)? {
         return Err(Error::invalid("you must provide one or more flags when using this command"));
     }
-    let is_locked = update.body.encryption_config.auto_lock_managers;
-    context.client.call(update).await?;
+    let is_locked = update.request.body.encryption_config.auto_lock_managers;
+    context.client.update(update, None).await?;
     table::line("Swarm updated.");
     if is_locked && !was_locked {
         super::unlock_key::explain(&context.client.call(GetUnlockKey {}).await?.unlock_key);

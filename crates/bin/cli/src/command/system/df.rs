@@ -35,7 +35,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         table::out("\nLocal Volumes space usage:\n\n");
         volumes(&usage).print_as(None)?;
         table::out("\nBuild cache usage:\n\n");
-        build_cache(&usage).print_as(None)?;
+        build_cache(&usage, true).print_as(None)?;
     }
     if arguments.format.is_none() { print_gc_plan(context).await } else { Ok(()) }
 }
@@ -102,10 +102,15 @@ fn summary(usage: &DiskUsage) -> List {
     }
     let cache = usage.build_cache.as_deref().unwrap_or_default();
     // Shared records are already counted as images.
-    let own = || cache.iter().filter(|it| !it.shared);
-    let (size, idle) = (own().map(|it| it.size).sum(), own().filter(|it| !it.in_use).map(|it| it.size).sum());
+    let size = cache.iter().filter(|it| !it.shared).map(|it| it.size).sum();
+    let idle = reclaimable(cache);
     push("Build Cache", cache.len(), cache.iter().filter(|it| it.in_use).count(), size, units::size(idle));
     list
+}
+
+/// Returns the bytes that a prune of the build cache frees. Data that is shared with images stays.
+pub fn reclaimable(cache: &[gantry_api::system::BuildCacheRecord]) -> i64 {
+    cache.iter().filter(|it| !it.in_use && !it.shared).map(|it| it.size).sum()
 }
 
 /// Formats the age of an image or container.
@@ -188,7 +193,7 @@ fn volumes(usage: &DiskUsage) -> List {
 }
 
 /// Builds the table of build cache records.
-pub fn build_cache(usage: &DiskUsage) -> List {
+pub fn build_cache(usage: &DiskUsage, is_truncated: bool) -> List {
     let columns = [
         ("CACHE ID", "ID"),
         ("CACHE TYPE", "CacheType"),
@@ -203,7 +208,7 @@ pub fn build_cache(usage: &DiskUsage) -> List {
     for part in usage.build_cache.iter().flatten() {
         let since = |time: &str| units::ago(Timestamp::now(), units::moment(time));
         list.push([
-            ("ID", part.id.clone()),
+            ("ID", if is_truncated { units::short_id(&part.id) } else { part.id.clone() }),
             ("CacheType", part.r#type.clone()),
             ("Size", units::size(part.size)),
             ("CreatedSince", since(&part.created_at)),

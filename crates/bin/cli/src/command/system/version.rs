@@ -3,7 +3,7 @@
 use crate::client::API_VERSION;
 use crate::command::inspect;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::table;
 use clap::Args;
 use gantry_api::system::VersionResponse;
@@ -43,13 +43,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         }
         None => table::out(&text(
             &spoken,
+            &context.name,
             server.as_ref().ok().and_then(|it| VersionResponse::deserialize(it).ok()),
         )),
     }
-    match server {
-        Err(Error::Connect { host, source }) => Err(Error::Connect { host, source }),
-        result => result.map(drop),
-    }
+    server.map(drop)
 }
 
 fn arch() -> &'static str {
@@ -73,13 +71,14 @@ fn words(key: &str) -> &str {
     }
 }
 
-fn text(api_version: &str, server: Option<VersionResponse>) -> String {
+fn text(api_version: &str, context: &str, server: Option<VersionResponse>) -> String {
     let mut lines = vec![
         "Client: Gantry".to_owned(),
         format!(" Version:           {}", crate::name::DOCKER_VERSION),
         format!(" Gantry version:    {}", env!("CARGO_PKG_VERSION")),
         format!(" API version:       {api_version}"),
         format!(" OS/Arch:           {}/{}", std::env::consts::OS, arch()),
+        format!(" Context:           {context}"),
         String::new(),
     ];
     if let Some(server) = server {
@@ -92,6 +91,9 @@ fn text(api_version: &str, server: Option<VersionResponse>) -> String {
                 if !text.is_empty() && !matches!(key.as_str(), "Experimental" | "Os" | "Arch") {
                     lines.push(format!("  {:<17} {text}", format!("{}:", words(key))));
                 }
+            }
+            if let Some((os, arch)) = component.details.get("Os").zip(component.details.get("Arch")) {
+                lines.push(format!("  {:<17} {os}/{arch}", "OS/Arch:"));
             }
         }
     }

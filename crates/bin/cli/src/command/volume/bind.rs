@@ -2,7 +2,7 @@
 
 use crate::command::{inspect, prompt, resource};
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::table;
 use clap::Args;
 use gantry_endpoints::docker::InspectVolume;
@@ -41,12 +41,7 @@ pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context
             Err(error) => return Err(error),
         },
     };
-    if !force && !prompt::confirmed(&format!("Services will {content}. No data is copied. Continue?"))? {
-        return Err(Error::invalid(format!(
-            "volume {volume} was not bound because you did not confirm. To skip the confirmation prompt, \
-             use --force"
-        )));
-    }
+    prompt::require(force, &format!("Services will {content}. No data is copied. Continue?"))?;
     context.client.call(request(false)).await?;
     table::line(&volume);
     Ok(())

@@ -12,7 +12,7 @@ use gantry_endpoints::docker::{ListNodes, ListVolumes};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::task_volume::{SET_ASIDE_INFIX, is_set_aside};
 use gantry_model::volume_move::MovePhase;
-use gantry_resources::Resource;
+
 use gantry_resources::volume::Volume;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
-    let records = context.client.resources(Volume::KIND, filters).await?;
+    let records = context.resources::<Volume>(filters).await?;
     let nodes = context.client.call(ListNodes::default()).await?;
     let nodes: HashMap<&str, &Node> = nodes.iter().map(|node| (node.id.as_str(), node)).collect();
     let moves = mv::list(context).await?;
@@ -71,10 +71,8 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
         columns.extend([("DRIVER", "Driver"), ("AVAILABILITY", "Availability"), ("STATUS", "Status")]);
     }
     let mut list = List::new(&columns, "Name");
-    let bindings = records.iter().map(super::binding).collect::<Result<Vec<_>>>()?;
-    let mut rows = Vec::from_iter(
-        records.iter().zip(&bindings).map(|(record, it)| (record.metadata.name.clone(), it.node_id.as_str())),
-    );
+    let mut rows =
+        Vec::from_iter(records.iter().map(|it| (it.metadata.name.clone(), it.spec.node_id.as_str())));
     let ready = nodes.iter().filter(|(_, node)| node.status.state == NodeState::Ready);
     let asked = ready.map(|(id, _)| async move { (set_aside(id, filters, context).await, *id) });
     for (names, id) in stream::iter(asked).buffer_unordered(NODE_CONCURRENCY).collect::<Vec<_>>().await {

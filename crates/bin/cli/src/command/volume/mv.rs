@@ -1,5 +1,6 @@
 //! `gantry volume move`
 
+use crate::client::Stored;
 use crate::command::{operation, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -8,9 +9,9 @@ use clap::Args;
 use gantry_model::id::NodeId;
 use gantry_model::operation_status::{OperationState, OperationType};
 use gantry_model::volume_move::MovePhase;
+use gantry_resources::Resource;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
-use gantry_resources::{RawResource, Resource};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -57,7 +58,8 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
     loop {
         let mut records = Vec::new();
         for record in context.client.resources(Volume::KIND, &[]).await? {
-            let binding = super::binding(&record)?;
+            // A record that cannot be read may be on this node.
+            let binding = Stored::<Volume>::try_from(&record)?.spec;
             records.extend((binding.node_id == found.id && !binding.provisional).then_some(record));
         }
         // Host paths cannot be moved. The caller has checked that no running service uses one on this node.
@@ -87,17 +89,12 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
 
 /// Returns the name and status of every volume move.
 pub async fn list(context: &Context) -> Result<Vec<(String, VolumeMoveStatus)>> {
-    let moves = context.client.resources(VolumeMove::KIND, &[]).await?;
-    moves.into_iter().map(|it| Ok((it.metadata.name.clone(), status(it)?))).collect()
-}
-
-fn status(resource: RawResource) -> Result<VolumeMoveStatus> {
-    let operation = format!("read the move status of volume {}", resource.metadata.name);
-    serde_json::from_value(resource.status).map_err(|source| Error::Answer { operation, source })
-}
-
-async fn inspect(name: &str, context: &Context) -> Result<VolumeMoveStatus> {
-    status(resource::read::<VolumeMove>(name, context).await?)
+    Ok(context
+        .resources::<VolumeMove>(&[])
+        .await?
+        .into_iter()
+        .map(|it| (it.metadata.name, it.status))
+        .collect())
 }
 
 /// Returns the hostname of a node, or its ID if it has been removed.
@@ -108,7 +105,7 @@ pub(super) async fn hostname(id: &str, context: &Context) -> String {
 
 /// Displays a move's progress until it ends. Succeeds only if the services are running on the target node.
 async fn follow(volume: &str, context: &Context) -> Result<()> {
-    let status = resource::watch::<VolumeMove>(volume, context).next().await.and_then(status)?;
+    let status = context.client.watch_resource::<VolumeMove>(volume).next().await?.status;
     let (source, target) =
         (hostname(status.source.as_str(), context).await, hostname(status.target.as_str(), context).await);
     table::line(&format!("Moving {} from {source} to {target}", status.records.join(", ")));
@@ -142,7 +139,7 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
     let moves = list(context).await?;
     let name =
         moves.iter().find(|(_, status)| status.is_moving(volume)).map_or(volume, |(name, _)| name.as_str());
-    let phase = inspect(name, context).await?.phase;
+    let phase = context.client.resource::<VolumeMove>(name).await?.status.phase;
     let was_active = phase.is_active();
     if matches!(phase, MovePhase::Starting | MovePhase::Cleaning) {
         return Err(Error::invalid(format!(
@@ -151,8 +148,8 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
         )));
     }
     resource::remove::<VolumeMove>(name, context).await?;
-    let mut watch = resource::watch::<VolumeMove>(name, context);
-    let ended = watch.find(|it| Some(status(it).ok()?.phase).filter(|phase| !phase.is_active()));
+    let mut watch = context.client.watch_resource::<VolumeMove>(name);
+    let ended = watch.find(|it| Some(it.status.phase).filter(|phase| !phase.is_active()));
     match tokio::time::timeout(CANCEL_TIMEOUT, ended).await {
         Ok(Ok(MovePhase::Succeeded)) if was_active => Err(Error::invalid(format!(
             "cannot cancel the move of volume {volume} because the move has already succeeded"

@@ -8,7 +8,6 @@ use clap::{Args, Subcommand};
 use gantry_endpoints::node::{
     CloneVolume, CreateSnapshot, ListSnapshots, RemoveSnapshot, ResizeVolume, RestoreSnapshot, VolumeSnapshot,
 };
-use jiff::Timestamp;
 
 /// Subcommands of `gantry volume snapshot`.
 #[derive(Debug, Subcommand)]
@@ -122,7 +121,7 @@ async fn local(volume: &str, context: &Context) -> Result<String> {
 fn list(snapshots: Vec<VolumeSnapshot>) -> List {
     let mut list = List::new(&[("NAME", "Name"), ("CREATED", "Created"), ("PATH", "Path")], "Name");
     for VolumeSnapshot { name, created_at, path } in snapshots {
-        let created = units::ago(Timestamp::now(), Some(created_at.timestamp()));
+        let created = units::since(created_at);
         list.push([("Name", name), ("Created", created), ("Path", path)]);
     }
     list

@@ -1,6 +1,7 @@
 //! `gantry volume standby …` and `gantry volume promote`
 
 use super::mv::hostname;
+use crate::client::Stored;
 use crate::command::{prompt, resource};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -10,7 +11,7 @@ use clap::{Args, Subcommand};
 use gantry_endpoints::docker::InspectVolume;
 use gantry_model::duration;
 use gantry_resources::volume::Volume;
-use gantry_resources::volume_standby::{VolumeStandby, VolumeStandbyStatus};
+use gantry_resources::volume_standby::VolumeStandby;
 use gantry_resources::{RawResource, Resource};
 use jiff::Timestamp;
 use std::time::Duration;
@@ -83,9 +84,9 @@ impl Standby {
 
 /// Fails if the volume's node says that it is not a btrfs volume. The managers do not know its options.
 async fn check_btrfs(volume: &str, context: &Context) -> Result<()> {
-    let Ok(record) = resource::read::<Volume>(volume, context).await else { return Ok(()) };
+    let Ok(record) = context.client.resource::<Volume>(volume).await else { return Ok(()) };
     let request = InspectVolume { name: Volume::name_of(volume).into() };
-    match context.on_node(super::binding(&record)?.node_id.as_str()).client.call(request).await {
+    match context.on_node(record.spec.node_id.as_str()).client.call(request).await {
         Ok(found) if found.options.as_ref().is_none_or(|it| !it.contains_key("filesystem")) => {
             Err(Error::invalid(format!(
                 "cannot keep a standby copy of volume {volume}: it does not have the option filesystem=btrfs"
@@ -93,15 +94,6 @@ async fn check_btrfs(volume: &str, context: &Context) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-fn status_of(resource: &RawResource) -> Result<VolumeStandbyStatus> {
-    let operation = format!("read the standby status of volume {}", resource.metadata.name);
-    serde_json::from_value(resource.status.clone()).map_err(|source| Error::Answer { operation, source })
-}
-
-async fn inspect(volume: &str, context: &Context) -> Result<VolumeStandbyStatus> {
-    status_of(&resource::read::<VolumeStandby>(volume, context).await?)
 }
 
 async fn list(context: &Context) -> Result<List> {
@@ -114,21 +106,19 @@ async fn list(context: &Context) -> Result<List> {
         ("MESSAGE", "Message"),
     ];
     let mut list = List::new(&columns, "Name");
-    let all = context.client.resources(VolumeStandby::KIND, &[]).await?;
-    for item in all.iter().filter(|item| item.metadata.deleted_at.is_none()) {
-        let status = status_of(item)?;
-        let interval = Duration::from_secs(item.spec["IntervalSeconds"].as_u64().unwrap_or_default());
-        let copied = status.copied_at.map(|at| units::ago(Timestamp::now(), Some(at.timestamp())));
+    let all = context.resources::<VolumeStandby>(&[]).await?;
+    for Stored { metadata, spec, status } in all.into_iter().filter(|it| it.metadata.deleted_at.is_none()) {
+        let copied = status.copied_at.map(units::since);
         let standby = if status.id.is_empty() {
             String::new()
         } else {
             hostname(status.node_id.as_str(), context).await
         };
         list.push([
-            ("Name", item.metadata.name.clone()),
+            ("Name", metadata.name),
             ("Node", hostname(status.source.node_id.as_str(), context).await),
             ("StandbyNode", standby),
-            ("Interval", duration::format(interval)),
+            ("Interval", duration::format(Duration::from_secs(spec.interval_seconds))),
             ("Copied", copied.unwrap_or_else(|| "never".to_owned())),
             (
                 "Message",
@@ -145,7 +135,7 @@ async fn list(context: &Context) -> Result<List> {
 
 /// Binds a volume to its standby copy, and waits until the node has turned the copy into the volume.
 pub async fn promote(PromoteArguments { force, volume }: PromoteArguments, context: &Context) -> Result<()> {
-    let status = inspect(&volume, context).await?;
+    let status = context.client.resource::<VolumeStandby>(&volume).await?.status;
     let Some(copied_at) = status.copied_at.map(|at| at.timestamp()) else {
         return Err(Error::invalid(format!(
             "cannot promote volume {volume}: it has no complete standby copy; see `gantry volume standby ls`"
@@ -166,21 +156,16 @@ pub async fn promote(PromoteArguments { force, volume }: PromoteArguments, conte
          exist only on node {old}."
     );
     table::line(&loss);
-    if !force && !prompt::confirmed(&format!("Continue without them? Make sure that node {old} is off."))? {
-        return Err(Error::invalid(format!(
-            "volume {volume} was not promoted because you did not confirm. To skip the confirmation \
-             prompt, use --force"
-        )));
-    }
+    prompt::require(force, &format!("Continue without them? Make sure that node {old} is off."))?;
     // The ID makes the node refuse anything but this copy, so it must still be the current one.
-    if inspect(&volume, context).await?.id != status.id {
+    if context.client.resource::<VolumeStandby>(&volume).await?.status.id != status.id {
         return Err(Error::invalid(format!(
             "the standby copy of volume {volume} has changed; run the command again"
         )));
     }
     context.client.call(request(false)).await?;
-    let mut watch = resource::watch::<VolumeStandby>(&volume, context);
-    let promoted = watch.find(|it| status_of(&it).ok().filter(|now| now.source.id == status.id));
+    let mut watch = context.client.watch_resource::<VolumeStandby>(&volume);
+    let promoted = watch.find(|it| (it.status.source.id == status.id).then_some(()));
     tokio::time::timeout(PROMOTE_TIMEOUT, promoted).await.map_err(|_| {
         Error::invalid(format!(
             "node {new} has not promoted its copy of volume {volume} yet, and keeps trying; see \
