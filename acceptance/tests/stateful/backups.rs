@@ -524,7 +524,7 @@ fn s3(fixture: &Fixture) {
     // Wrong credentials for pruning do not replace working ones.
     init.envs([("PRUNE_AWS_ACCESS_KEY_ID", "nobody"), ("PRUNE_AWS_SECRET_ACCESS_KEY", "nothing-at-all")]);
     let refused = init.output().expect("run gantry");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("Access Key"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("refuses the access key ID"), "{refused:?}");
 
     let container = db.container(1);
     drop(store);
