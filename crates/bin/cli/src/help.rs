@@ -32,12 +32,13 @@ pub const SERVER_COMMANDS: [&str; 4] = ["cri", "daemon", "playground", "registry
 const SERVERS: &str = "Server Commands:
   cri           Run a container runtime for Kubernetes
   daemon        Run the node daemon
-  registry      Run a standalone OCI registry";
+  registry      Run a standalone OCI registry\n\n";
 
 /// Returns `root` with grouped commands and examples.
 pub fn decorate(root: Command) -> Command {
+    let servers = if cfg!(feature = "server") { SERVERS } else { "" };
     let template = format!(
-        "{{usage-heading}} {{usage}}\n\n{{about}}\n\n{}{SERVERS}\n\nGlobal Options:\n{{options}}{{after-help}}",
+        "{{usage-heading}} {{usage}}\n\n{{about}}\n\n{}{servers}Global Options:\n{{options}}{{after-help}}",
         command_list(&root)
     );
     let mut examples = BTreeMap::<_, Vec<_>>::new();

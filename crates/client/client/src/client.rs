@@ -9,6 +9,7 @@ mod resource;
 pub mod update;
 mod watch;
 
+pub use decode::from_value;
 pub use resource::Stored;
 pub use watch::Watch;
 
@@ -327,9 +328,7 @@ impl Client {
     /// Replaces the error of an SSH connection that has not delivered a response.
     fn explain(&self, error: Error) -> Error {
         match (&self.host, error) {
-            (Host::Ssh(_), Error::Http { operation, source })
-                if source.is_incomplete_message() || source.is_canceled() =>
-            {
+            (Host::Ssh(_), Error::Http { operation, source }) if !source.is_parse() && !source.is_user() => {
                 Error::Stream(format!(
                     "{operation}: no response from {}. Check that `ssh` can log in, and that this user can run \
                      `gantry info` there",

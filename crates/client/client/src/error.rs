@@ -240,7 +240,7 @@ impl Error {
                 Some("check --tlscacert, --tlscert and --tlskey, and make sure that the daemon's certificate is valid for this address".to_owned())
             }
             Error::Connect { .. } => Some(
-                "is the daemon running? Start it with `systemctl start gantry` or `gantry daemon`, or use another server with `gantry connect USER@HOST`, -H or GANTRY_HOST".to_owned(),
+                "is the daemon running? To use a remote server, run `gantry connect USER@HOST`, or set -H or GANTRY_HOST. To start a daemon on this server, run `systemctl start gantry` or `gantry daemon`".to_owned(),
             ),
             Error::Http { source, .. } if source.is_parse() => Some("if the daemon uses TLS on this address, add --tlsverify".to_owned()),
             Error::Daemon { kind: Some(kind), .. } => hint(*kind).map(str::to_owned),
@@ -284,6 +284,18 @@ pub fn start_status(error: Error) -> Error {
     let status = match error.innermost() {
         Error::Daemon { kind: Some(ErrorKind::ProgramNotFound), .. } => 127,
         Error::Daemon { kind: Some(ErrorKind::ProgramNotExecutable), .. } => 126,
+        // dockerd passes on only the runtime's message, which Docker's CLI matches too.
+        Error::Daemon { kind: None, message, .. }
+            if message.contains("unable to start container process: ") =>
+        {
+            if message.contains("permission denied") {
+                126
+            } else if message.contains("exec: ") {
+                127
+            } else {
+                125
+            }
+        }
         _ => 125,
     };
     error.with_status(status)

@@ -15,14 +15,7 @@ use jiff::Timestamp;
 pub enum Alert {
     /// List active alerts (cluster-wide when run on a manager)
     #[command(visible_alias = "list")]
-    Ls {
-        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-        #[arg(long)]
-        format: Option<String>,
-        /// Only display IDs (RULE/SUBJECT)
-        #[arg(short, long)]
-        quiet: bool,
-    },
+    Ls(ListOptions),
     /// Silence alerts temporarily, or manage silences
     Silence(silence::Arguments),
 }
@@ -30,8 +23,8 @@ pub enum Alert {
 impl Alert {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
-        let (format, quiet) = match self {
-            Self::Ls { format, quiet } => (format, quiet),
+        let listing = match self {
+            Self::Ls(listing) => listing,
             Self::Silence(arguments) => return silence::run(arguments, context).await,
         };
         let report = context.client.call(GetStatus {}).await?;
@@ -64,6 +57,6 @@ impl Alert {
         for reason in report.unknown {
             eprintln!("WARNING: the list may be incomplete: {reason}");
         }
-        list.print(&ListOptions { format, quiet })
+        list.print(&listing)
     }
 }

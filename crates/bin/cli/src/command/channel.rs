@@ -53,7 +53,7 @@ pub enum Channels {
         /// Name of the channel
         name: String,
     },
-    /// Change settings of a channel. An empty value removes a setting
+    /// Change settings of a channel. An empty value removes a text or a list
     Update {
         /// The settings to change.
         #[command(flatten)]

@@ -25,7 +25,7 @@ pub struct Arguments {
 
 /// Checks the server and saves it. If the check fails, nothing changes.
 pub async fn run(Arguments { name, server, .. }: Arguments, choice: &EndpointOptions) -> Result<()> {
-    let Some(server) = server else {
+    let Some(server) = server.filter(|it| it != DEFAULT || name.is_some()) else {
         choice.set_connected(None)?;
         eprintln!("Current context is now {:?}", choice.current());
         return Ok(());

@@ -10,9 +10,12 @@ use crate::{syntax, units};
 use clap::{Args, Subcommand};
 use gantry_compose::Variables;
 use gantry_deploy::project::ensure_cluster;
+use gantry_endpoints::resources::InspectResource;
 use gantry_model::operation_status::{OperationState, OperationType};
-use gantry_resources::from_value;
-use gantry_resources::git_repository::{Environment, EnvironmentState, GitLog, GitRepository, PreviewData};
+use gantry_resources::git_repository::{
+    Environment, EnvironmentState, GitLog, GitRepository, GitStatus, PreviewData,
+};
+use gantry_resources::{RawResource, Resource, from_value};
 use std::time::{Duration, Instant};
 
 /// How long `rm` assumes that an unchanged error is left from before the removal.
@@ -329,6 +332,11 @@ impl Git {
     }
 }
 
+/// Returns the status, or its default if it has a value of a newer daemon. That must not prevent a change.
+fn status(stored: &RawResource) -> GitStatus {
+    crate::client::from_value(&stored.status, "").unwrap_or_default()
+}
+
 /// Returns the name of the repository that deploys an application, and its environment.
 async fn find(application: &str, context: &Context) -> Result<(String, Environment)> {
     let repositories = context.resources::<GitRepository>(&[]).await?;
@@ -360,7 +368,7 @@ async fn update(
     detach: bool,
     context: &Context,
 ) -> Result<()> {
-    let earlier = context.client.resource::<GitRepository>(name).await?.status.deployments;
+    let earlier = status(&resource::read::<GitRepository>(name, context).await?).deployments;
     resource::update(name, |mut spec| change(&mut spec).map(|()| spec), context).await?;
     if detach { Ok(()) } else { wait(name, earlier, context).await }
 }
@@ -403,17 +411,14 @@ async fn wait(name: &str, earlier: u64, context: &Context) -> Result<()> {
 
 /// Removes a repository, and waits until its previews are gone.
 async fn remove(name: String, context: &Context) -> Result<()> {
-    let earlier = context.client.resource::<GitRepository>(&name).await?.status.error;
+    let earlier = status(&resource::read::<GitRepository>(&name, context).await?).error;
     let start = Instant::now();
     resource::remove::<GitRepository>(&name, context).await?;
     let is_new =
         |error: &String| !error.is_empty() && (*error != earlier || start.elapsed() > STALE_ERROR_TIMEOUT);
-    match context
-        .client
-        .watch_resource::<GitRepository>(&name)
-        .find(|it| Some(it.status.error).filter(is_new))
-        .await
-    {
+    let mut watch =
+        context.client.watch(InspectResource { kind: GitRepository::KIND.into(), name: name.clone() });
+    match watch.find(|it| Some(status(&it).error).filter(is_new)).await {
         Err(error) if error.is_not_found() => table::line(&name),
         failed => {
             let error = failed?;

@@ -1,6 +1,6 @@
 //! `gantry resource …`: lists, inspects and removes resources of any kind.
 
-use crate::client::Stored;
+use crate::client::from_value;
 use crate::client::update::merge;
 use crate::command::each::call_each;
 use crate::command::inspect;
@@ -88,7 +88,8 @@ pub async fn update<R: gantry_resources::Resource + serde::Serialize + Deseriali
     let mut attempts = 1..MAX_UPDATE_ATTEMPTS;
     loop {
         let stored = read::<R>(name, context).await?;
-        let spec = merge(&stored.spec, &change(Stored::try_from(&stored)?.spec)?)?;
+        let spec =
+            merge(&stored.spec, &change(from_value(&stored.spec, &format!("read {} {name}", R::NOUN))?)?)?;
         let mut body = RawResource::new(R::KIND, name, &spec);
         (body.metadata.labels, body.metadata.version) = (stored.metadata.labels, stored.metadata.version);
         match context.client.call(put_request(body, false)).await {

@@ -367,3 +367,13 @@ fn a_node_with_an_unknown_value_is_shown() {
     let daemon = ScriptedDaemon::start(&[("GET /nodes/a", Answer::Plain(200, node))]);
     assert_eq!(daemon.run(&["node", "inspect", "--pretty", "a"]), ExitCode::SUCCESS);
 }
+
+#[test]
+fn an_exec_fails_if_its_stream_ends_before_its_process() {
+    let daemon = ScriptedDaemon::start(&[
+        ("POST /containers/web/exec", Answer::Plain(201, r#"{"Id":"e1"}"#)),
+        ("POST /exec/e1/start", Answer::Upgrade(Vec::new())),
+        ("GET /exec/e1/json", Answer::Plain(200, r#"{"ExitCode":null,"Running":true}"#)),
+    ]);
+    assert_eq!(daemon.run(&["exec", "web", "pg_dump"]), ExitCode::FAILURE);
+}

@@ -8,13 +8,16 @@ use rustls::pki_types::ServerName;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::Semaphore;
 
 /// The sessions on a shared SSH connection. sshd allows ten by default, and `ssh` complains about each
 /// further one.
 static SHARED_SESSIONS: Semaphore = Semaphore::const_new(8);
+
+/// The exit status of `ssh` for its own errors (ssh(1)).
+const SSH_ERROR: i32 = 255;
 
 /// A bidirectional byte stream over any transport.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -59,8 +62,16 @@ fn through_ssh(ssh: &Ssh) -> io::Result<Box<dyn Stream>> {
         .args(permit.iter().flat_map(|_| reuse_arguments()))
         .args(ssh.arguments(crate::name::get().word()));
     let mut child = command.stdin(input).stdout(output).spawn()?;
-    gantry_task::spawn(async move { drop((child.wait().await, permit)) });
-    Ok(Box::new(tokio::io::join(reader, writer)))
+    let (sender, exited) = tokio::sync::oneshot::channel();
+    gantry_task::spawn(async move { drop((sender.send(child.wait().await), permit)) });
+    // An attached stream has no end marker, so only the exit status of ssh tells a lost connection from the end.
+    let end = futures_util::stream::once(async {
+        match exited.await.map_err(io::Error::other)??.code() {
+            Some(SSH_ERROR) | None => Err(io::Error::other("the SSH connection was lost")),
+            Some(_) => Ok(bytes::Bytes::new()),
+        }
+    });
+    Ok(Box::new(tokio::io::join(reader.chain(tokio_util::io::StreamReader::new(Box::pin(end))), writer)))
 }
 
 fn config(tls: &Tls) -> std::result::Result<Arc<ClientConfig>, TrustError> {

@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use gantry_endpoints::Operation;
 use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
 use serde_json::Value;
-use serde_path_to_error::{Path, Segment};
+use serde_path_to_error::Segment;
 use std::collections::BTreeMap;
 
 /// How many different fields and values of one response may be unknown.
@@ -27,7 +27,7 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8], name: &str, operation: &O
 }
 
 /// Decodes a part of a response without its unknown fields. `name` is for the error.
-pub(super) fn from_value<T: DeserializeOwned>(value: &Value, name: &str) -> Result<T> {
+pub fn from_value<T: DeserializeOwned>(value: &Value, name: &str) -> Result<T> {
     let decoded = T::deserialize(value).or_else(|_| lenient(value.clone(), &[], false));
     decoded.map_err(|source| Error::Answer { operation: name.to_owned(), source })
 }
@@ -51,7 +51,7 @@ fn lenient<T: DeserializeOwned>(
     required: &[&str],
     is_docker: bool,
 ) -> serde_json::Result<T> {
-    remove(&mut document, required, &|_, value| value.is_null());
+    remove_nulls(&mut document, required);
     let mut attempts = 0..MAX_UNKNOWN;
     loop {
         let error = match serde_path_to_error::deserialize(&document) {
@@ -59,18 +59,19 @@ fn lenient<T: DeserializeOwned>(
             Err(error) => error,
         };
         let reason = error.inner().to_string();
-        let ignored = match field(&document, error.path()).filter(|_| attempts.next().is_some()) {
-            Some((key, value)) if reason.starts_with(&format!("unknown field `{key}`")) => Some((key, value)),
-            // Gantry's additions to Docker's objects have keys with its name, and their own states.
-            Some((key, _)) if STATES.contains(&key) && !error.path().to_string().contains("Gantry") => None,
-            Some((key, value)) if is_docker && is_unknown_value(&reason, value) => Some((key, value)),
-            _ => None,
-        };
-        let Some((key, value)) = ignored.map(|(key, value)| (key, value.clone())) else {
+        let path = Vec::from_iter(error.path());
+        let (key, value) = field(&document, &path).unwrap_or(("", &Value::Null));
+        let is_field = reason.starts_with(&format!("unknown field `{key}`"));
+        // Gantry's additions to Docker's objects have keys with its name, and their own states.
+        let is_state = STATES.contains(&key) && !error.path().to_string().contains("Gantry");
+        let is_required = required.contains(&key)
+            && path.iter().filter(|it| matches!(it, Segment::Map { .. })).count() == 1;
+        let is_value = is_docker && !is_state && !is_required && is_unknown_value(&reason, value);
+        if key.is_empty() || !(is_field || is_value) || attempts.next().is_none() {
             return Err(serde_json::Error::custom(error));
-        };
-        // A long list repeats the value.
-        remove(&mut document, required, &|other, it| other == key && *it == value);
+        }
+        let value = is_value.then(|| value.clone());
+        remove(&mut document, &path, value.as_ref());
     }
 }
 
@@ -80,7 +81,7 @@ fn is_unknown_value(reason: &str, value: &Value) -> bool {
 }
 
 /// Returns the key and the value at `path`, if it ends in an object.
-fn field<'p, 'd>(document: &'d Value, path: &'p Path) -> Option<(&'p str, &'d Value)> {
+fn field<'p, 'd>(document: &'d Value, path: &[&'p Segment]) -> Option<(&'p str, &'d Value)> {
     let (key, value) = path.iter().try_fold((None, document), |(_, parent), segment| match segment {
         Segment::Seq { index } => Some((None, parent.get(index)?)),
         Segment::Map { key } => Some((Some(key.as_str()), parent.get(key)?)),
@@ -89,16 +90,27 @@ fn field<'p, 'd>(document: &'d Value, path: &'p Path) -> Option<(&'p str, &'d Va
     Some((key?, value))
 }
 
-/// Removes fields by their key and value, except the `required` ones of the outermost objects.
-fn remove(document: &mut Value, required: &[&str], is_meant: &dyn Fn(&str, &Value) -> bool) {
-    match document {
-        Value::Array(items) => items.iter_mut().for_each(|item| remove(item, required, is_meant)),
-        Value::Object(fields) => {
-            fields.retain(|key, value| required.contains(&key.as_str()) || !is_meant(key, value));
-            fields.values_mut().for_each(|value| remove(value, &[], is_meant));
+/// Removes the field at `path` from every item of the lists on the way, or only where it has `value`.
+fn remove(document: &mut Value, path: &[&Segment], value: Option<&Value>) {
+    match (document, path) {
+        (Value::Array(items), [_, rest @ ..]) => items.iter_mut().for_each(|item| remove(item, rest, value)),
+        (Value::Object(fields), [Segment::Map { key }]) => {
+            fields.retain(|other, it| other != key || value.is_some_and(|value| value != it))
+        }
+        (Value::Object(fields), [Segment::Map { key }, rest @ ..]) => {
+            fields.get_mut(key).into_iter().for_each(|it| remove(it, rest, value))
         }
         _ => {}
     }
+}
+
+/// Removes the fields that are null, except the `required` ones of the outermost objects.
+fn remove_nulls(document: &mut Value, required: &[&str]) {
+    if let Value::Object(fields) = document {
+        fields.retain(|key, value| required.contains(&key.as_str()) || !value.is_null());
+        fields.values_mut().for_each(|value| remove_nulls(value, &[]));
+    }
+    document.as_array_mut().into_iter().flatten().for_each(|item| remove_nulls(item, required));
 }
 
 #[cfg(test)]
@@ -149,6 +161,15 @@ mod tests {
         assert_eq!(
             from_value::<gantry_resources::volume::Volume>(&volume, "").unwrap().node_id.as_str(),
             "n"
+        );
+    }
+
+    #[test]
+    fn an_unknown_field_does_not_hide_a_known_one_of_the_same_name() {
+        let spec = serde_json::json!({"Branch": "prod", "Previews": {"Branch": "prod"}});
+        assert_eq!(
+            from_value::<gantry_resources::git_repository::GitRepository>(&spec, "").unwrap().branch,
+            "prod"
         );
     }
 

@@ -176,7 +176,7 @@ fn take_document(buffer: &mut BytesMut) -> serde_json::Result<Option<BytesMut>> 
 }
 
 /// Returns the error text of a stream message, if it has one.
-pub fn error_of(message: &JsonMessage) -> Option<String> {
+pub(super) fn error_of(message: &JsonMessage) -> Option<String> {
     let detail = message.error_detail.as_ref().map(|it| &it.message);
     detail.into_iter().chain(&message.error).find(|text| !text.is_empty()).cloned()
 }

@@ -98,6 +98,7 @@ pub fn merge<T: Serialize + DeserializeOwned>(original: &Value, spec: &T) -> Res
 
 fn three_way(original: &Value, known: &Value, changed: Value) -> Value {
     match (original, known, changed) {
+        (.., changed) if changed == *known => original.clone(),
         (Value::Object(original), Value::Object(known), Value::Object(changed)) => {
             let unknown = original.clone().into_iter().filter(|(key, _)| !known.contains_key(key));
             let own = changed.into_iter().map(|(key, value)| match original.get(&key).zip(known.get(&key)) {
@@ -108,8 +109,13 @@ fn three_way(original: &Value, known: &Value, changed: Value) -> Value {
         }
         // An object that has changed counts as a new one, because the items of a list have no keys.
         (Value::Array(original), Value::Array(known), Value::Array(changed)) => {
-            let kept = |item: &Value| original.get(known.iter().position(|it| it == item && it.is_object())?);
-            changed.into_iter().map(|item| kept(&item).cloned().unwrap_or(item)).collect()
+            let mut left = Vec::from_iter(known.iter().zip(original).filter(|(it, _)| it.is_object()));
+            let keep = |item| {
+                left.iter()
+                    .position(|(it, _)| **it == item)
+                    .map_or(item, |index| left.remove(index).1.clone())
+            };
+            changed.into_iter().map(keep).collect()
         }
         (.., changed) => changed,
     }
@@ -139,6 +145,12 @@ mod tests {
         let container = &merged["TaskTemplate"]["ContainerSpec"];
         assert_eq!((&container["New"], &container["Mounts"]), (&json!({"A": null}), &json!([mounts[1]])));
         assert_eq!((&merged["New"], &merged["Mode"]["Replicated"]["New"]), (&json!(true), &json!(3)));
+    }
+
+    #[test]
+    fn items_that_differ_only_in_unknown_fields_stay_different() {
+        let (original, known) = (json!([{"New": 1}, {"New": 2}]), json!([{}, {}]));
+        assert_eq!(three_way(&original, &known, json!([{}, {}, {}])), json!([{"New": 1}, {"New": 2}, {}]));
     }
 
     #[test]

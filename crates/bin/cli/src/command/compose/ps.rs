@@ -32,15 +32,12 @@ pub struct Arguments {
     /// Filter by a property (supported: status=STATE)
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
+    #[command(flatten)]
+    listing: ListOptions,
     /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Only display container IDs
-    #[arg(short, long)]
-    quiet: bool,
+
     /// Only display service names
     #[arg(long = "services")]
     only_services: bool,
@@ -66,13 +63,13 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         let bad = || Error::invalid(format!("--filter {filter:?}: expected status=STATE"));
         states.insert(filter.strip_prefix("status=").ok_or_else(bad)?);
     }
-    let options = ListOptions { format: arguments.format.clone(), quiet: arguments.quiet };
+    let options = &arguments.listing;
     // A node that has never run an application cannot list tasks.
     if chosen.is_empty() {
         return if arguments.only_services {
             Ok(())
         } else {
-            list(Vec::new(), &HashMap::new(), false).print(&options)
+            list(Vec::new(), &HashMap::new(), false).print(options)
         };
     }
     let mut filters = vec![format!("label={LABEL_STACK}={name}")];
@@ -96,7 +93,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let mut rows: Vec<Row> = tasks
         .iter()
         .filter_map(|task| {
-            Some(containers.row(service(task)?, &name, task, arguments.no_trunc || arguments.quiet))
+            Some(containers.row(service(task)?, &name, task, arguments.no_trunc || options.quiet))
         })
         .collect();
     rows.retain(|row| {
@@ -110,10 +107,10 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         return Ok(());
     }
     // Tasks without a container have no ID to print.
-    if arguments.quiet && arguments.format.is_none() {
+    if options.quiet && options.format.is_none() {
         rows.retain(|row| row.iter().any(|(field, text)| *field == "ID" && !text.is_empty()));
     }
-    list(rows, &containers.by_id, containers.hosts.len() > 1).print(&options)
+    list(rows, &containers.by_id, containers.hosts.len() > 1).print(options)
 }
 
 type Row = Vec<(&'static str, String)>;

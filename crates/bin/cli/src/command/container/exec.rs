@@ -75,18 +75,17 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if session::run(hijacked, &streams, client.clone(), resize).await? == SessionEnd::Detached {
         return Ok(());
     }
+    let lost = || Error::Stream("the connection to the daemon was lost before the command ended".to_owned());
     let state = client.call(InspectExec { id }).await?;
-    Error::exit(state.exit_code.unwrap_or_default())
+    Error::exit(state.exit_code.filter(|_| !state.running).ok_or_else(lost)?)
 }
 
 fn start_status(error: Error) -> Error {
-    let status = crate::error::start_status(error);
-    // Docker's exec uses 1 for every error other than "not found" and "not executable".
-    if status.exit_status() == 125 {
-        let Error::WithStatus { error, .. } = status else { return status };
-        return *error;
+    match crate::error::start_status(error) {
+        // Docker's exec uses 1 for every error other than "not found" and "not executable".
+        Error::WithStatus { status: 125, error } => *error,
+        error => error,
     }
-    status
 }
 
 fn console_size(tty: bool) -> Option<[u16; 2]> {

@@ -26,12 +26,9 @@ pub struct Arguments {
 /// Arguments of `ps`.
 #[derive(Debug, Args)]
 pub struct Injections {
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display the names of affected containers and nodes
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    listing: ListOptions,
+
     /// Faults to show [default: all]
     #[arg(value_name = "FAULT")]
     names: Vec<String>,
@@ -91,7 +88,7 @@ pub async fn injections(arguments: Injections, context: &Context) -> Result<()> 
             ("End", end),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format, quiet: arguments.quiet })
+    list.print(&arguments.listing)
 }
 
 /// Describes a fault's effect.

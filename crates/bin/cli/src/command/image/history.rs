@@ -11,18 +11,15 @@ use jiff::Timestamp;
 /// Arguments of `gantry history`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
+    #[command(flatten)]
+    listing: ListOptions,
     /// Print sizes and dates in human readable format
     #[arg(short = 'H', long, action = clap::ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     human: bool,
     /// Don't truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Only show image IDs
-    #[arg(short, long)]
-    quiet: bool,
+
     /// Image reference
     image: String,
 }
@@ -55,5 +52,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("Tags", layer.tags.unwrap_or_default().join(",")),
         ]);
     }
-    list.print(&ListOptions { format: arguments.format, quiet: arguments.quiet })
+    list.print(&arguments.listing)
 }

@@ -32,12 +32,12 @@ pub struct Arguments {
 /// Pulls an image and prints its name.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let reference = Reference::parse(&arguments.image).map_err(|e| Error::invalid(e.to_string()))?;
-    if arguments.all_tags && (reference.tag().is_some() || reference.digest().is_some()) {
+    let is_exact = reference.tag().is_some() || reference.digest().is_some();
+    if arguments.all_tags && is_exact {
         return Err(Error::invalid("tag can't be used with --all-tags/-a"));
     }
     let whole = if arguments.all_tags { reference } else { reference.with_default_tag() };
-    if !arguments.all_tags && !arguments.quiet && !arguments.image.contains('@') && !has_tag(&arguments.image)
-    {
+    if !arguments.all_tags && !arguments.quiet && !is_exact {
         table::line("Using default tag: latest");
     }
     let call = match arguments.all_tags {
@@ -49,16 +49,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         .with_auth(context.config()?.header_for(&whole.familiar_name())?),
         false => context.pull_request(&whole.familiar(), arguments.platform.as_deref(), None)?,
     };
-    progress::follow(
-        call,
-        if arguments.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stdout },
-        context,
-    )
-    .await?;
+    let output = if arguments.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stdout };
+    progress::follow(call, output, context).await?;
     table::line(&whole.to_string());
     Ok(())
-}
-
-fn has_tag(image: &str) -> bool {
-    image.rsplit('/').next().is_some_and(|last| last.contains(':'))
 }

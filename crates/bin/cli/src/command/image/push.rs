@@ -45,12 +45,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let call = call(context, &reference, tag.as_deref(), arguments.platform.as_deref())?;
 
-    progress::follow(
-        call,
-        if arguments.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stdout },
-        context,
-    )
-    .await?;
+    let output = if arguments.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stdout };
+    progress::follow(call, output, context).await?;
     if arguments.quiet {
         table::line(&reference.to_string());
     }

@@ -18,14 +18,13 @@ pub struct Arguments {
 /// Sets the role of each node.
 pub async fn run(arguments: Arguments, role: NodeRole, context: &Context) -> Result<()> {
     each(&arguments.nodes, async |name| {
-        let had = std::cell::Cell::new(false);
+        let mut had = false;
         change(name, context, |spec| {
-            had.set(spec.role == role);
-            spec.role = role;
+            had = std::mem::replace(&mut spec.role, role) == role;
             Ok(())
         })
         .await?;
-        let text = match (role, had.get()) {
+        let text = match (role, had) {
             (NodeRole::Manager, true) => format!("Node {name} is already a manager."),
             (NodeRole::Worker, true) => format!("Node {name} is already a worker."),
             (NodeRole::Manager, false) => format!("Node {name} promoted to a manager in the swarm."),

@@ -131,7 +131,7 @@ fn apply(arguments: &Arguments, spec: &mut NodeSpec) -> Result<()> {
 pub async fn change(
     node: &str,
     context: &Context,
-    operation: impl Fn(&mut NodeSpec) -> Result<()>,
+    operation: impl FnOnce(&mut NodeSpec) -> Result<()>,
 ) -> Result<()> {
     let mut update = context.client.node_update(inspect::node_reference(node, context).await?).await?;
     operation(&mut update.request.body)?;

@@ -21,10 +21,6 @@ const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
 /// Maximum number of per-task progress bars. Larger services show only the overall count.
 const MAX_BARS: usize = 20;
 
-/// Task states in lifecycle order.
-const STATES: [&str; 8] =
-    ["new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running"];
-
 /// A snapshot of a service's convergence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Progress {
@@ -301,10 +297,10 @@ impl View {
                 .entry(slot.clone())
                 .or_insert_with(|| bars.add(ProgressBar::hidden().with_style(style.clone())));
             bar.set_style(style);
-            bar.set_length(STATES.len() as u64);
+            bar.set_length(TaskState::Running as u64 + 1);
             bar.set_prefix(label(index, progress, slot));
-            let reached = STATES.iter().position(|s| s == state).map_or(0, |p| p + 1);
-            bar.set_position(if state == "complete" { STATES.len() } else { reached } as u64);
+            let reached = state.parse::<TaskState>().ok().filter(|it| *it <= TaskState::Complete);
+            bar.set_position(reached.map_or(0, |it| it.min(TaskState::Running) as u64 + 1));
             let text = words(state, err);
             bar.set_message(if err.is_empty() { String::new() } else { text });
         }

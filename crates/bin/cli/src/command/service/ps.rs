@@ -5,7 +5,6 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
 use gantry_endpoints::docker::InspectService;
-use gantry_model::service::Service;
 
 /// Arguments of `gantry service ps`.
 #[derive(Debug, Args)]
@@ -17,14 +16,6 @@ pub struct Arguments {
     services: Vec<String>,
 }
 
-/// Returns the autoscaler's reason for a service's current replica count, if any.
-fn why_scaled(service: &Service) -> Option<String> {
-    service
-        .scale
-        .as_ref()
-        .map(|it| format!("{} is scaled to {}: {}", service.spec.name, it.replicas, it.reason))
-}
-
 /// Lists the tasks of services.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let mut filters = Vec::new();
@@ -32,7 +23,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     for name in &arguments.services {
         match context.client.call(InspectService { id: name.clone() }).await {
             Ok(service) => {
-                scaled.extend(why_scaled(&service));
+                let name = service.spec.name;
+                scaled.extend(
+                    service.scale.map(|it| format!("{name} is scaled to {}: {}", it.replicas, it.reason)),
+                );
                 filters.push(format!("service={}", service.id));
             }
             Err(error) if error.is_not_found() => missing.push(format!("no such service: {name}")),

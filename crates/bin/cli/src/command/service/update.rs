@@ -185,7 +185,9 @@ pub async fn update(
             container.configs.push(config);
         }
     }
-    change_networks(arguments, &mut spec.task_template.networks, context).await?;
+    let deprecated =
+        spec.networks.as_mut().filter(|it| !it.is_empty() && spec.task_template.networks.is_empty());
+    change_networks(arguments, deprecated.unwrap_or(&mut spec.task_template.networks), context).await?;
     if arguments.image.is_some() && !arguments.settings.no_resolve_image {
         resolve::pin(spec, context).await?;
     }
@@ -213,6 +215,13 @@ pub async fn send(update: Update<UpdateService>, auth: Option<String>, context: 
 /// the list moves to the end.
 fn change(list: &mut Vec<String>, add: &[String], remove: &[String]) {
     list.retain(|item| !remove.contains(item) && !add.contains(item));
+    list.extend_from_slice(add);
+}
+
+/// Like [`change`]. Docker's CLI stores `net_admin` as `CAP_NET_ADMIN`.
+fn change_capabilities(list: &mut Vec<String>, add: &[String], remove: &[String]) {
+    let bare = |name: &String| name.to_ascii_uppercase().trim_start_matches("CAP_").to_owned();
+    list.retain(|item| !remove.iter().chain(add).any(|name| bare(name) == bare(item)));
     list.extend_from_slice(add);
 }
 
@@ -260,11 +269,15 @@ fn apply_container(arguments: &Arguments, container: &mut ContainerSpec) -> Resu
     container.labels.extend(syntax::map(&arguments.container_label_add));
     change_pairs(&mut container.env, environment::environment(&arguments.env_add, &[])?, &arguments.env_rm);
     change(&mut container.groups, &arguments.group_add, &arguments.group_rm);
-    change(&mut container.capability_add, &arguments.cap_add, &arguments.cap_drop);
-    change(&mut container.capability_drop, &arguments.cap_drop, &arguments.cap_add);
-    let removed_hosts = arguments.host_rm.iter().map(|text| host_line(text)).collect::<Result<Vec<_>>>()?;
+    change_capabilities(&mut container.capability_add, &arguments.cap_add, &arguments.cap_drop);
+    change_capabilities(&mut container.capability_drop, &arguments.cap_drop, &arguments.cap_add);
+    // A name without an address removes all of its addresses.
+    let is_removed = |line: &str, text: &String| {
+        host_line(text).map_or(line.split(' ').skip(1).eq([text.as_str()]), |it| it == line)
+    };
+    container.hosts.retain(|line| !arguments.host_rm.iter().any(|text| is_removed(line, text)));
     let added_hosts = arguments.host_add.iter().map(|text| host_line(text)).collect::<Result<Vec<_>>>()?;
-    change(&mut container.hosts, &added_hosts, &removed_hosts);
+    change(&mut container.hosts, &added_hosts, &[]);
     container.sysctls.retain(|key, _| !arguments.sysctl_rm.contains(key));
     container.sysctls.extend(syntax::strict_map("--sysctl-add", &arguments.sysctl_add)?);
     container.ulimits.retain(|limit| !arguments.ulimit_rm.contains(&limit.name));
@@ -347,6 +360,18 @@ mod tests {
     fn changed(line: &str, spec: &mut ServiceSpec) {
         let words = syntax::words(line).unwrap();
         apply(&Line::parse_from(std::iter::once("update".to_owned()).chain(words)).arguments, spec).unwrap();
+    }
+
+    #[test]
+    fn capabilities_and_hosts_are_removed_in_every_spelling() {
+        let mut spec = ServiceSpec::default();
+        changed(
+            "--cap-add CAP_NET_ADMIN --host-add a:10.0.0.1 --host-add b:10.0.0.2 --host-add c:10.0.0.3 s",
+            &mut spec,
+        );
+        changed("--cap-drop net_admin --host-rm a --host-rm b:10.0.0.2 --host-rm c:10.0.0.9 s", &mut spec);
+        let container = spec.task_template.container_spec.unwrap();
+        assert_eq!((container.capability_add, container.hosts), (Vec::new(), vec!["10.0.0.3 c".to_owned()]));
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub struct Rule {
 }
 
 /// The file metadata that is compared between scans to detect a modification.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct FileStamp {
     changed: (i64, i64),
     size: u64,
@@ -127,7 +127,8 @@ impl Rule {
     pub fn poll(&mut self) -> Changes {
         let mut found = BTreeMap::new();
         self.scan("", &mut found);
-        let written = found.iter().filter(|(name, stamp)| self.known.get(*name) != Some(stamp));
+        let files = found.iter().filter(|(_, stamp)| **stamp != FileStamp::default());
+        let written = files.filter(|(name, stamp)| self.known.get(*name) != Some(stamp));
         let written = written.map(|(name, _)| name.clone()).collect();
         let removed = self.known.keys().filter(|name| !found.contains_key(*name)).cloned().collect();
         self.known = found;
@@ -142,6 +143,11 @@ impl Rule {
             return;
         }
         if metadata.is_dir() {
+            // A directory only counts when it is removed. Copying it would reset its owner in the container.
+            found.extend(
+                (!inside.is_empty() && self.included.is_empty())
+                    .then(|| (inside.to_owned(), FileStamp::default())),
+            );
             let entries = std::fs::read_dir(&path).into_iter().flatten().flatten();
             for name in entries.filter_map(|entry| entry.file_name().into_string().ok()) {
                 let below = if inside.is_empty() { name } else { format!("{inside}/{name}") };
@@ -195,5 +201,7 @@ mod tests {
         );
         std::fs::remove_file(dir.path().join("src/a")).unwrap();
         assert_eq!(rule.poll().removed, ["src/a"]);
+        std::fs::remove_dir_all(dir.path().join("src/.git")).unwrap();
+        assert_eq!(rule.poll().removed, ["src/.git", "src/.git/x"]);
     }
 }
