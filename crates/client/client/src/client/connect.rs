@@ -64,7 +64,7 @@ fn through_ssh(ssh: &Ssh) -> io::Result<Box<dyn Stream>> {
     let mut child = command.stdin(input).stdout(output).spawn()?;
     let (sender, exited) = tokio::sync::oneshot::channel();
     gantry_task::spawn(async move { drop((sender.send(child.wait().await), permit)) });
-    // An attached stream has no end marker, so only the exit status of ssh tells a lost connection from the end.
+    // An attached stream has no end marker, so only the exit status of ssh shows that it was cut.
     let end = futures_util::stream::once(async {
         match exited.await.map_err(io::Error::other)??.code() {
             Some(SSH_ERROR) | None => Err(io::Error::other("the SSH connection was lost")),

@@ -76,7 +76,7 @@ pub async fn run_attached(id: &str, streams: Streams, is_removed: bool, context:
     until_exit(id, hijacked, &streams, waiter, context).await.map_err(status_125)
 }
 
-/// Connects the terminal to a container, and propagates the exit status from `waiter`. Detaching counts as success.
+/// Connects the terminal to a container, and exits with the code from `waiter`, or with 0 on detaching.
 pub async fn until_exit(
     id: &str,
     hijacked: Hijacked,
