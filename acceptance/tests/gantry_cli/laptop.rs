@@ -114,7 +114,7 @@ fn over_ssh(nodes: &Nodes) {
     assert_eq!(home.try_run(&format!("{exec} 'exec >&- 2>&-; sleep 1; exit 3'")).code, 3);
     let cut = format!("ssh -o ControlPath=/tmp/gantry-ssh-0/%C -O exit root@{server}");
     let lost = home
-        .try_run(&format!("({exec} 'echo begun; sleep 60'; echo status $? >&2) | (read line; {cut}; cat)"));
+        .try_run(&format!("({exec} 'echo begun; sleep 60' || echo status $? >&2) | (read line; {cut}; cat)"));
     assert!(lost.err.contains("the SSH connection was lost") && lost.err.contains("status 1"), "{lost:?}");
 
     let run = format!("gantry run --rm -v /etc/hostname:/name -v ./shop/www:/www {} true", image(nodes));

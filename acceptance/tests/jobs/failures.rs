@@ -126,7 +126,7 @@ fn monitor(nodes: &Nodes) {
 fn missed(nodes: &Nodes) {
     let first = Timestamp::now() + SignedDuration::from_secs(10);
     let times = [0, 1, 2].map(|later| format!("-s {}", first + SignedDuration::from_secs(later))).join(" ");
-    create(nodes, "all", &format!("{times} --missed all"), "true");
+    create(nodes, "all", &format!("{times} --missed all --overlap queue"), "true");
     create(nodes, "last", &times, "true");
     create(nodes, "drop", &format!("{times} --missed drop --deadline 1s"), "true");
     (1..=3).for_each(|number| nodes.kill_daemon(number));
