@@ -6,6 +6,7 @@
 mod fleet;
 mod machine;
 mod migration;
+mod release;
 mod tutorials;
 
 use acceptance::suite::{Case, Suite, case, full};
@@ -37,6 +38,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("package", Machine::new, &[CASES]);
     tutorials::register(suite);
     fleet::register(suite);
+    release::register(suite);
 }
 
 fn install(machine: &Machine) {

@@ -80,6 +80,14 @@ impl Arch {
         qemu
     }
 
+    /// Makes a cargo command compile and link for this architecture, and installs the tools for that.
+    pub fn use_cross_tools(self, command: &mut Command) -> Outcome {
+        self.install_cross_tools()?;
+        let linker = format!("CARGO_TARGET_{}_LINKER", self.triple().to_uppercase().replace('-', "_"));
+        command.env("RUSTC", self.rustc()?).env(linker, self.tool("gcc"));
+        Ok(())
+    }
+
     /// Installs the C cross compiler, the C library and the emulator for [`Self::command`].
     pub fn install_cross_tools(self) -> Outcome {
         let cpu = self.cpu;

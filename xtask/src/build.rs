@@ -116,9 +116,8 @@ pub fn all(profile: Profile) -> Result<Artifacts, String> {
 
 /// Builds `gantry` and `gantry-runtime` for another architecture.
 pub fn cross(profile: Profile, arch: Arch) -> Result<Artifacts, String> {
-    arch.install_cross_tools()?;
     crate::dashboard::bundle()?;
-    let (triple, rustc) = (arch.triple(), arch.rustc()?);
+    let triple = arch.triple();
     let mut main = cargo();
     profile.set_flags(&mut main, arch, &[]);
     main.args(["build", "--package", "gantry", "--bin", "gantry", "--target", &triple]);
@@ -126,14 +125,15 @@ pub fn cross(profile: Profile, arch: Arch) -> Result<Artifacts, String> {
     if profile == Profile::Release {
         main.args(["--release", "--locked"]);
     }
-    let linker = format!("CARGO_TARGET_{}_LINKER", triple.to_uppercase().replace('-', "_"));
+
     let built = Artifacts { directory: target().join("dist").join(arch.name).join(profile.directory()) };
     create_directory(&built.directory)?;
     for (mut command, output, name) in [
         (main, ["cross", &triple, profile.directory()].iter().collect(), "gantry"),
         (static_build(profile, arch), static_path(profile, arch), "gantry-runtime"),
     ] {
-        run(command.env("RUSTC", &rustc).env(&linker, arch.tool("gcc")))?;
+        arch.use_cross_tools(&mut command)?;
+        run(&mut command)?;
         place(&target().join(output).join(name), &built.directory.join(name))?;
     }
     Ok(built)

@@ -1,6 +1,6 @@
 //! `cargo xtask client`: builds the executable that has only the client.
 
-use crate::arch::HOST;
+use crate::arch::{Arch, HOST};
 use crate::build::{self, Profile};
 use crate::{Outcome, cargo, create_directory, packages, printed, run};
 use std::path::PathBuf;
@@ -15,16 +15,20 @@ pub fn run_all(args: &[String]) -> Outcome {
     if let Some(unknown) = args.iter().find(|it| !["--macos", "--release"].contains(&it.as_str())) {
         return Err(format!("unknown argument {unknown:?}: expected --macos or --release"));
     }
-    let build = if args.iter().any(|it| it == "--macos") { for_macos } else { for_linux };
-    println!("{}", build(Profile::from_args(args))?.display());
+    let (profile, is_macos) = (Profile::from_args(args), args.iter().any(|it| it == "--macos"));
+    println!("{}", if is_macos { for_macos(profile) } else { for_linux(profile, HOST) }?.display());
     Ok(())
 }
 
-/// Builds the client for this machine.
-pub fn for_linux(profile: Profile) -> Result<PathBuf, String> {
+/// Builds the client for Linux.
+pub fn for_linux(profile: Profile, arch: Arch) -> Result<PathBuf, String> {
     let mut command = cargo();
-    profile.set_flags(command.arg("build"), HOST, &[]);
-    finish(command, profile, "", "linux")
+    profile.set_flags(command.arg("build"), arch, &[]);
+    if arch == HOST {
+        return finish(command, profile, "", "linux");
+    }
+    arch.use_cross_tools(command.args(["--target", &arch.triple()]))?;
+    finish(command, profile, &arch.triple(), &format!("linux-{}", arch.name))
 }
 
 /// Builds the client for Macs with Apple silicon.

@@ -34,7 +34,9 @@ pub fn check(problems: &mut Vec<String>) -> Outcome {
     for (name, text) in crate::read_files(&["docs"], "md")? {
         pages.insert(name, Page::parse(&text));
     }
-    for name in ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"] {
+    for name in
+        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "RELEASING.md", "SECURITY.md"]
+    {
         pages.insert(name.to_owned(), Page::parse(&crate::package::tree::read(&root().join(name))?));
     }
     let exists = |path: &str| root().join(path).exists();

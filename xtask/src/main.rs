@@ -43,6 +43,8 @@ const USAGE: &str = "cargo xtask COMMAND
   client           Build the client without the server; --macos cross-builds it for Apple silicon, --release optimizes it
   package          Build gantry.deb, gantry-docker.deb and gantry.tar.gz in target/dist/release/package; --debug uses a development build
       --arch NAME    Build for amd64 or arm64; a cross build is in target/dist/NAME/release/package
+  release --key ID --url URL --output DIR
+                   Add this version to a directory with signed apt and dnf repositories and install.sh (RELEASING.md)
   reproduce        Build the packages twice in different directories and compare them; --runtime compares only gantry-runtime
   vm [GUEST…] [TEXT]
                    Run tests in virtual machines with Debian's cloud kernel and cgroup v2 only. Guests: runtime, oci, selinux,
@@ -72,6 +74,7 @@ fn main() -> ExitCode {
         "build-runtime" => build::static_executables(build::Profile::Release),
         "client" => client::run_all(rest),
         "package" => package::run_all(rest),
+        "release" => package::release::run_all(rest),
         "reproduce" => reproduce::run_all(rest),
         "test" => test::run_all(rest),
         "demo" => demo(rest),

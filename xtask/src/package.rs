@@ -4,6 +4,8 @@
 
 mod contents;
 mod deb;
+pub mod release;
+mod rpm;
 pub mod sbom;
 pub mod tree;
 
@@ -24,7 +26,7 @@ struct Source<'a> {
     profile: Profile,
     /// Unix timestamp of the last commit.
     epoch: u64,
-    /// The workspace version plus the commit time, so that apt treats each later build as an upgrade.
+    /// The version of the packages.
     version: String,
 }
 
@@ -51,26 +53,38 @@ pub fn build(arch: Arch, profile: Profile) -> Result<PathBuf, String> {
 
 /// Packages prebuilt executables and returns the directory containing the [`PRODUCTS`].
 pub fn make(built: &Artifacts, arch: Arch, profile: Profile) -> Result<PathBuf, String> {
-    if profile == Profile::Release && !root().join("crates/serve/dashboard/dist/index.html.gz").exists() {
-        return Err("release packages must include the dashboard; install Node.js 26 to build it".to_owned());
-    }
     packages::install(packages::FOR_PACKAGES)?;
     let epoch = epoch()?;
-    let version = format!("{}+{}", env!("CARGO_PKG_VERSION"), date(epoch, "+%Y%m%d%H%M%S")?);
-    let source = Source { built, arch, profile, epoch, version };
+    let source = Source { built, arch, profile, epoch, version: snapshot_version(epoch)? };
     // Publish all outputs with one rename, so that a failure never leaves stale or partial ones.
     let directory = built.directory.join("package");
     tree::remove(&directory)?;
     let half = Tree::fresh(built.directory.join("package.half"))?;
     let work = Tree::fresh(half.path("work"))?;
-    let shared = contents::shared(&source, &work)?;
-    deb::gantry(&source, &shared, &work, &half.path(PRODUCTS[0]))?;
-    deb::gantry_docker(&source, &work, &half.path(PRODUCTS[1]))?;
-    archive(&source, &shared, &work, &half.path(PRODUCTS[2]))?;
+    write_products(&source, &work, &half)?;
     tree::remove(&work.path(""))?;
     std::fs::rename(half.path(""), &directory)
         .map_err(|e| format!("failed to rename to {}: {e}", directory.display()))?;
     Ok(directory)
+}
+
+/// Writes the [`PRODUCTS`] to `output`, and returns the files that they share.
+fn write_products(source: &Source<'_>, work: &Tree, output: &Tree) -> Result<Tree, String> {
+    if source.profile == Profile::Release
+        && !root().join("crates/serve/dashboard/dist/index.html.gz").exists()
+    {
+        return Err("release packages must include the dashboard; install Node.js 26 to build it".to_owned());
+    }
+    let shared = contents::shared(source, work)?;
+    deb::gantry(source, &shared, work, &output.path(PRODUCTS[0]))?;
+    deb::gantry_docker(source, work, &output.path(PRODUCTS[1]))?;
+    archive(source, &shared, work, &output.path(PRODUCTS[2]))?;
+    Ok(shared)
+}
+
+/// Returns the workspace version plus the commit time, so that apt treats each later build as an upgrade.
+fn snapshot_version(epoch: u64) -> Result<String, String> {
+    Ok(format!("{}+{}", env!("CARGO_PKG_VERSION"), date(epoch, "+%Y%m%d%H%M%S")?))
 }
 
 /// Returns the timestamp for all files: `SOURCE_DATE_EPOCH` if set, otherwise the last commit's time.
@@ -105,10 +119,15 @@ fn archive(source: &Source<'_>, shared: &Tree, work: &Tree, product: &Path) -> O
         "share",
         "site-functions",
     )?;
+    pack(source, &tree, product)
+}
+
+/// Writes a reproducible tarball of a tree whose directory is named `gantry`.
+fn pack(source: &Source<'_>, tree: &Tree, product: &Path) -> Outcome {
     tree.settle(source.epoch)?;
     let level = if source.profile == Profile::Release { "-9" } else { "-1" };
     let mut tar = Command::new("tar");
     tar.args(["--create", "--format=gnu", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
     tar.arg(format!("--use-compress-program=gzip --no-name {level}")).env_remove("TAR_OPTIONS");
-    run(tar.arg("--file").arg(product).arg("--directory").arg(work.path("archive")).arg("gantry"))
+    run(tar.arg("--file").arg(product).arg("--directory").arg(tree.path("..")).arg("gantry"))
 }

@@ -91,6 +91,14 @@ pub const FOR_PACKAGES: &[Package] = &[
     Package { name: "dpkg-dev", shown_by: &["/usr/bin/dpkg-shlibdeps"] },
 ];
 
+/// What `cargo xtask release` needs in addition.
+pub const FOR_RELEASES: &[Package] = &[
+    Package { name: "apt-utils", shown_by: &["/usr/bin/apt-ftparchive"] },
+    Package { name: "createrepo-c", shown_by: &["/usr/bin/createrepo_c"] },
+    Package { name: "gnupg", shown_by: &["/usr/bin/gpg-agent"] },
+    Package { name: "rpm", shown_by: &["/usr/bin/rpmsign"] },
+];
+
 /// Packages needed by `cargo xtask vm`. QEMU and the kernel depend on the guest.
 pub const FOR_VM: &[Package] = &[
     Package { name: "busybox-static", shown_by: &["/bin/busybox", "/usr/bin/busybox"] },

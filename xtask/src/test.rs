@@ -21,7 +21,7 @@ pub fn run_all(args: &[String]) -> Outcome {
         need_root()?;
         let mut needed = vec![packages::FOR_TESTS, packages::FOR_PACKAGES, packages::ETCD];
         if options.tier == Tier::Full {
-            needed.push(packages::FOR_FULL_TESTS);
+            needed.extend([packages::FOR_FULL_TESTS, packages::FOR_RELEASES]);
         }
         packages::install(&needed.concat())?;
         built = Some(build::all(Profile::Dev)?);
@@ -65,7 +65,7 @@ pub fn run_all(args: &[String]) -> Outcome {
         // The default tier runs the CLI's tests with the server's executable, and the full tier with the
         // client.
         if options.tier == Tier::Full && is_selected("gantry_cli::") {
-            command.env("GANTRY_CLIENT", crate::client::for_linux(Profile::Dev)?);
+            command.env("GANTRY_CLIENT", crate::client::for_linux(Profile::Dev, crate::arch::HOST)?);
         }
         if is_selected("client for macOS") {
             command.env("GANTRY_MACOS_CLIENT", crate::client::for_macos(Profile::Dev)?);

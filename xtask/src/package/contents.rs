@@ -43,6 +43,7 @@ pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
         tree.link(&format!("share/doc/gantry/docs/{link}"), target)?;
     }
     for (target, source) in [
+        ("share/doc/gantry/CHANGELOG.md", "CHANGELOG.md"),
         ("share/gantry/x-gantry.schema.json", "docs/reference/x-gantry.schema.json"),
         ("share/doc/gantry/examples/scheduler.py", "examples/scheduler.py"),
         ("share/doc/gantry/examples/stateful_scheduler.py", "examples/stateful_scheduler.py"),

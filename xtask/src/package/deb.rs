@@ -65,7 +65,7 @@ fn libraries(source: &Source<'_>, shared: &Tree, work: &Tree) -> Result<String, 
 fn finish(source: &Source<'_>, name: &str, tree: &Tree, own: (&str, &str), product: &Path) -> Outcome {
     let (version, day) = (&source.version, date(source.epoch, "--rfc-email")?);
     let changelog = format!(
-        "gantry ({version}) unstable; urgency=medium\n\n  * Snapshot build.\n\n -- {MAINTAINER}  {day}\n"
+        "gantry ({version}) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- {MAINTAINER}  {day}\n"
     );
     tree.write(&format!("usr/share/doc/{name}/copyright"), given("deb/copyright")?)?;
     tree.write(&format!("usr/share/doc/{name}/changelog"), changelog)?;
