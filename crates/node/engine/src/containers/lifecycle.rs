@@ -9,7 +9,7 @@ use crate::devices;
 use crate::error::{Error, Result};
 use crate::monitor;
 use crate::record::Record;
-use crate::request::{Exit, RemoveOptions};
+use crate::request::Exit;
 use crate::run::{LaunchedRun, Run, lost, read_exit};
 use crate::signal;
 use crate::view::HealthStatus;
@@ -122,14 +122,7 @@ impl Containers {
             life.exit = exit;
         });
         if remove {
-            let options = RemoveOptions { force: true, volumes: true, link: false };
-            if let Err(error) = self.remove_locked(container, options).await {
-                tracing::warn!(
-                    container = container.id.short(),
-                    error = error.full_message(),
-                    "failed to remove a container that could not be started"
-                );
-            }
+            self.auto_remove(container).await;
         } else {
             self.index.save_soon(container);
         }
@@ -315,15 +308,7 @@ impl Containers {
                 life.running = false;
                 life.exit = exit;
             });
-            let options = RemoveOptions { force: true, volumes: true, link: false };
-            if let Err(error) = self.remove_locked(container, options).await {
-                tracing::warn!(
-                    container = container.id.short(),
-                    error = error.full_message(),
-                    "failed to remove exited container"
-                );
-            }
-            return;
+            return self.auto_remove(container).await;
         }
         // The manual stop flag cannot be recovered from the run directory.
         if container.record().stopped_by_user {

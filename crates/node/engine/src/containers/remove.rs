@@ -107,6 +107,15 @@ impl Containers {
         self.erase(&container, RemoveOptions::default(), now.last_use()).await.map(|()| true)
     }
 
+    /// Removes a container with `--rm` after its exit or failed start. The caller holds the operation lock.
+    pub(super) async fn auto_remove(&self, container: &Arc<Container>) {
+        let options = RemoveOptions { force: true, volumes: true, link: false };
+        if let Err(error) = self.remove_locked(container, options).await {
+            let (container, error) = (container.id.short(), error.full_message());
+            tracing::warn!(container, error, "failed to remove a container automatically");
+        }
+    }
+
     /// Removes a stopped container. The caller must hold the operation lock.
     pub(crate) async fn remove_locked(
         &self,

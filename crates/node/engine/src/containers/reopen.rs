@@ -212,15 +212,7 @@ impl Containers {
         };
         container.life.send_modify(|life| life.exit.code = UNKNOWN_EXIT_CODE);
         if remove {
-            let options = RemoveOptions { force: true, volumes: true, link: false };
-            if let Err(error) = self.remove_locked(container, options).await {
-                tracing::warn!(
-                    container = container.id.short(),
-                    error = error.full_message(),
-                    "failed to remove exited container"
-                );
-            }
-            return;
+            return self.auto_remove(container).await;
         }
         self.index.save_soon(container);
     }
