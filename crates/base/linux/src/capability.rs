@@ -54,8 +54,6 @@ pub struct Capability(u8);
 impl Capability {
     /// `CAP_SYS_ADMIN`, which allows mounting and many other administrative operations.
     pub const SYS_ADMIN: Capability = Capability(21);
-    /// `CAP_SETPCAP`, which allows dropping capabilities from the bounding set.
-    pub const SETPCAP: Capability = Capability(8);
 
     /// Looks up a capability by its case-insensitive name, including the `CAP_` prefix.
     pub fn from_name(name: &str) -> Option<Capability> {
