@@ -377,3 +377,50 @@ fn an_exec_fails_if_its_stream_ends_before_its_process() {
     ]);
     assert_eq!(daemon.run(&["exec", "web", "pg_dump"]), ExitCode::FAILURE);
 }
+
+#[test]
+fn an_unknown_status_does_not_prevent_an_update_of_a_repository() {
+    let stored = r#"{"Metadata": {"Name": "a"}, "Spec": {"Variables": {"A": "1"}}, "Status": {"Environments": [{"State": "new"}]}}"#;
+    let daemon = ScriptedDaemon::start(&[
+        ("GET /gantry/resources/git-repository/a", Answer::Plain(200, stored)),
+        ("PUT /gantry/resources/git-repository/a", Answer::Plain(204, "")),
+    ]);
+    assert_eq!(daemon.run(&["git", "update", "--detach", "--env-rm", "A", "a"]), ExitCode::SUCCESS);
+    assert!(daemon.asked().iter().any(|it| it.starts_with("PUT") && !it.contains(r#""A""#)));
+}
+
+#[test]
+fn a_network_is_removed_from_the_deprecated_list() {
+    let service = r#"{"ID": "a", "Version": {}, "Spec": {"Networks": [{"Target": "n1"}, {"Target": "n2"}]}}"#;
+    let daemon = ScriptedDaemon::start(&[
+        ("GET /services/a", Answer::Plain(200, service)),
+        ("GET /networks/n1", Answer::Plain(200, r#"{"Id": "n1", "Name": "one"}"#)),
+        ("POST /services/a/update", Answer::Plain(200, "{}")),
+    ]);
+    assert_eq!(daemon.run(&["service", "update", "--detach", "--network-rm", "n1", "a"]), ExitCode::SUCCESS);
+    let update = daemon.asked().pop().expect("a request");
+    assert!(update.contains(r#""n2""#) && !update.contains(r#""n1""#), "{update}");
+}
+
+#[test]
+fn the_messages_of_dockerd_select_the_exit_status() {
+    for (status, message) in [
+        (
+            127,
+            r#"{"message": "unable to start container process: exec: \"/a\": stat /a: no such file or directory"}"#,
+        ),
+        (126, r#"{"message": "unable to start container process: exec: \"/etc\": permission denied"}"#),
+        (125, r#"{"message": "port is already allocated"}"#),
+    ] {
+        let daemon = ScriptedDaemon::start(&[
+            ("POST /containers/create", CREATED),
+            ("POST /containers/abc/start", Answer::Plain(400, message)),
+        ]);
+        assert_eq!(daemon.run(&["run", "--detach", "img"]), ExitCode::from(status));
+    }
+}
+
+#[test]
+fn connecting_to_the_default_context_disconnects() {
+    assert_eq!(ScriptedDaemon::start(&[]).run(&["connect", "default"]), ExitCode::SUCCESS);
+}

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Availability of the node ("active", "pause", "drain")
-    #[arg(long)]
+    #[arg(long, value_parser = |text: &str| text.to_lowercase().parse::<Availability>())]
     availability: Option<Availability>,
     /// Add or update a node label (key=value)
     #[arg(long)]
@@ -33,7 +33,7 @@ pub struct Arguments {
     #[arg(long)]
     name: Option<String>,
     /// Role of the node ("worker", "manager")
-    #[arg(long)]
+    #[arg(long, value_parser = |text: &str| text.to_lowercase().parse::<NodeRole>())]
     role: Option<NodeRole>,
     /// Node name or ID
     node: String,
