@@ -271,11 +271,14 @@ fn apply_container(arguments: &Arguments, container: &mut ContainerSpec) -> Resu
     change(&mut container.groups, &arguments.group_add, &arguments.group_rm);
     change_capabilities(&mut container.capability_add, &arguments.cap_add, &arguments.cap_drop);
     change_capabilities(&mut container.capability_drop, &arguments.cap_drop, &arguments.cap_add);
-    // A name without an address removes all of its addresses.
-    let is_removed = |line: &str, text: &String| {
-        host_line(text).map_or(line.split(' ').skip(1).eq([text.as_str()]), |it| it == line)
-    };
-    container.hosts.retain(|line| !arguments.host_rm.iter().any(|text| is_removed(line, text)));
+    for text in &arguments.host_rm {
+        if text.contains([':', '=']) {
+            change(&mut container.hosts, &[], &[host_line(text)?]);
+        } else {
+            // A name without an address removes all of its addresses.
+            container.hosts.retain(|line| line.split_once(' ').is_none_or(|(_, name)| name != text));
+        }
+    }
     let added_hosts = arguments.host_add.iter().map(|text| host_line(text)).collect::<Result<Vec<_>>>()?;
     change(&mut container.hosts, &added_hosts, &[]);
     container.sysctls.retain(|key, _| !arguments.sysctl_rm.contains(key));
@@ -372,6 +375,12 @@ mod tests {
         changed("--cap-drop net_admin --host-rm a --host-rm b:10.0.0.2 --host-rm c:10.0.0.9 s", &mut spec);
         let container = spec.task_template.container_spec.unwrap();
         assert_eq!((container.capability_add, container.hosts), (Vec::new(), vec!["10.0.0.3 c".to_owned()]));
+    }
+
+    #[test]
+    fn a_host_with_an_invalid_address_is_refused() {
+        let line = Line::parse_from(["update", "--host-rm", "a:10.0.0", "s"]);
+        assert!(apply(&line.arguments, &mut ServiceSpec::default()).is_err());
     }
 
     #[test]
