@@ -29,12 +29,12 @@ pub struct Rule {
     ignored: Patterns,
     included: Patterns,
     /// Files found by the last scan. Each key is relative to the watched `path`. If the watched path is
-    /// itself a file, its key is the empty string.
-    known: BTreeMap<String, FileStamp>,
+    /// itself a file, its key is the empty string. A directory has no stamp.
+    known: BTreeMap<String, Option<FileStamp>>,
 }
 
 /// The file metadata that is compared between scans to detect a modification.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct FileStamp {
     changed: (i64, i64),
     size: u64,
@@ -127,7 +127,7 @@ impl Rule {
     pub fn poll(&mut self) -> Changes {
         let mut found = BTreeMap::new();
         self.scan("", &mut found);
-        let files = found.iter().filter(|(_, stamp)| **stamp != FileStamp::default());
+        let files = found.iter().filter(|(_, stamp)| stamp.is_some());
         let written = files.filter(|(name, stamp)| self.known.get(*name) != Some(stamp));
         let written = written.map(|(name, _)| name.clone()).collect();
         let removed = self.known.keys().filter(|name| !found.contains_key(*name)).cloned().collect();
@@ -136,7 +136,7 @@ impl Rule {
     }
 
     /// Recursively collects the files under `inside`, skipping any that disappear during the scan.
-    fn scan(&self, inside: &str, found: &mut BTreeMap<String, FileStamp>) {
+    fn scan(&self, inside: &str, found: &mut BTreeMap<String, Option<FileStamp>>) {
         let path = if inside.is_empty() { self.path.clone() } else { format!("{}/{inside}", self.path) };
         let Ok(metadata) = std::fs::symlink_metadata(&path) else { return };
         if !inside.is_empty() && self.ignored.matches(inside) {
@@ -144,10 +144,9 @@ impl Rule {
         }
         if metadata.is_dir() {
             // A directory only counts when it is removed. Copying it would reset its owner in the container.
-            found.extend(
-                (!inside.is_empty() && self.included.is_empty())
-                    .then(|| (inside.to_owned(), FileStamp::default())),
-            );
+            if !inside.is_empty() && self.included.is_empty() {
+                found.insert(inside.to_owned(), None);
+            }
             let entries = std::fs::read_dir(&path).into_iter().flatten().flatten();
             for name in entries.filter_map(|entry| entry.file_name().into_string().ok()) {
                 let below = if inside.is_empty() { name } else { format!("{inside}/{name}") };
@@ -159,7 +158,7 @@ impl Rule {
             let changed = (metadata.mtime(), metadata.mtime_nsec());
             found.insert(
                 inside.to_owned(),
-                FileStamp { changed, size: metadata.size(), inode: metadata.ino() },
+                Some(FileStamp { changed, size: metadata.size(), inode: metadata.ino() }),
             );
         }
     }
