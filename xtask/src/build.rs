@@ -43,6 +43,11 @@ impl Profile {
             .env("CC_SHELL_ESCAPED_FLAGS", "1");
     }
 
+    /// Returns the compression level of packages, from 1 (fast) to 9 (small).
+    pub fn gzip_level(self) -> u8 {
+        if self == Self::Release { 9 } else { 1 }
+    }
+
     /// Returns the name of cargo's output directory.
     pub fn directory(self) -> &'static str {
         match self {
@@ -112,6 +117,11 @@ pub fn all(profile: Profile) -> Result<Artifacts, String> {
         place(&directory.join(name), &built.directory.join(name))?;
     }
     Ok(built)
+}
+
+/// Builds the executables for this machine or for another architecture.
+pub fn for_arch(profile: Profile, arch: Arch) -> Result<Artifacts, String> {
+    if arch == HOST { all(profile) } else { cross(profile, arch) }
 }
 
 /// Builds `gantry` and `gantry-runtime` for another architecture.

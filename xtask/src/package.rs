@@ -47,8 +47,7 @@ pub fn run_all(mut args: &[String]) -> Outcome {
 
 /// Builds and packages the executables, and returns the directory containing the [`PRODUCTS`].
 pub fn build(arch: Arch, profile: Profile) -> Result<PathBuf, String> {
-    let built = if arch == HOST { build::all(profile) } else { build::cross(profile, arch) };
-    make(&built?, arch, profile)
+    make(&build::for_arch(profile, arch)?, arch, profile)
 }
 
 /// Packages prebuilt executables and returns the directory containing the [`PRODUCTS`].
@@ -63,8 +62,7 @@ pub fn make(built: &Artifacts, arch: Arch, profile: Profile) -> Result<PathBuf, 
     let work = Tree::fresh(half.path("work"))?;
     write_products(&source, &work, &half)?;
     tree::remove(&work.path(""))?;
-    std::fs::rename(half.path(""), &directory)
-        .map_err(|e| format!("failed to rename to {}: {e}", directory.display()))?;
+    tree::rename(&half.path(""), &directory)?;
     Ok(directory)
 }
 
@@ -125,9 +123,9 @@ fn archive(source: &Source<'_>, shared: &Tree, work: &Tree, product: &Path) -> O
 /// Writes a reproducible tarball of a tree whose directory is named `gantry`.
 fn pack(source: &Source<'_>, tree: &Tree, product: &Path) -> Outcome {
     tree.settle(source.epoch)?;
-    let level = if source.profile == Profile::Release { "-9" } else { "-1" };
+    let level = source.profile.gzip_level();
     let mut tar = Command::new("tar");
     tar.args(["--create", "--format=gnu", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    tar.arg(format!("--use-compress-program=gzip --no-name {level}")).env_remove("TAR_OPTIONS");
+    tar.arg(format!("--use-compress-program=gzip --no-name -{level}")).env_remove("TAR_OPTIONS");
     run(tar.arg("--file").arg(product).arg("--directory").arg(tree.path("..")).arg("gantry"))
 }

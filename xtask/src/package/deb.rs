@@ -4,7 +4,7 @@ use super::contents::{self, given};
 use super::tree::Tree;
 use super::{Source, date};
 use crate::arch::{Arch, HOST};
-use crate::build::Profile;
+
 use crate::{Outcome, printed, run};
 use std::path::Path;
 use std::process::Command;
@@ -101,8 +101,8 @@ fn finish(source: &Source<'_>, name: &str, tree: &Tree, own: (&str, &str), produ
     }
     tree.settle(source.epoch)?;
     // xz would add a second to each installation, and Debian's own tools refuse zstd.
-    let level = if source.profile == Profile::Release { "-z9" } else { "-z1" };
+    let level = format!("-z{}", source.profile.gzip_level());
     let mut pack = Command::new("dpkg-deb");
-    pack.args(["--root-owner-group", "-Zgzip", level, "--build"]).arg(tree.path("")).arg(product);
+    pack.args(["--root-owner-group", "-Zgzip", &level, "--build"]).arg(tree.path("")).arg(product);
     run(pack.env("SOURCE_DATE_EPOCH", source.epoch.to_string()))
 }

@@ -2,9 +2,9 @@
 //! describes its layout.
 
 use super::contents::given;
-use super::tree::{self, Tree};
+use super::tree::{self, Tree, rename};
 use super::{Source, rpm};
-use crate::arch::{AMD64, ARM64, Arch, HOST};
+use crate::arch::{AMD64, ARM64, Arch};
 use crate::build::{self, Profile};
 use crate::{Outcome, client, packages, printed};
 use std::path::{Path, PathBuf};
@@ -78,8 +78,7 @@ pub fn run_all(args: &[String]) -> Outcome {
         )?;
     }
     for &arch in &options.arches {
-        let built =
-            if arch == HOST { build::all(options.profile) } else { build::cross(options.profile, arch) }?;
+        let built = build::for_arch(options.profile, arch)?;
         let source =
             Source { built: &built, arch, profile: options.profile, epoch, version: version.clone() };
         add_packages(&source, &options, &site)?;
@@ -135,7 +134,7 @@ fn add_packages(source: &Source<'_>, options: &Options, site: &Tree) -> Outcome 
     let Source { arch: Arch { name, cpu, .. }, version, profile, .. } = source;
     let work = Tree::fresh(site.path("work"))?;
     let shared = super::write_products(source, &work, &work)?;
-    rpm::gantry(source, &shared, &work, &work.path(""))?;
+    rpm::gantry(source, &shared, &work)?;
     let mut sign = Command::new("rpmsign");
     sign.args([
         "--addsign",
@@ -207,11 +206,6 @@ fn check_glibc(executable: &Path) -> Outcome {
 fn newer_glibc(text: &str) -> Option<&str> {
     let mut versions = text.split_whitespace().filter_map(|word| word.strip_prefix("GLIBC_"));
     versions.find(|it| it.split('.').map(|part| part.parse().unwrap_or(u32::MAX)).gt(MAX_GLIBC))
-}
-
-fn rename(from: &Path, to: &Path) -> Outcome {
-    std::fs::rename(from, to)
-        .map_err(|e| format!("failed to rename {} to {}: {e}", from.display(), to.display()))
 }
 
 #[cfg(test)]

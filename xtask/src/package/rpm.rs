@@ -4,7 +4,7 @@ use super::Source;
 use super::contents::{self, given};
 use super::tree::Tree;
 use crate::{Outcome, printed};
-use std::path::Path;
+
 use std::process::Command;
 
 /// These keep rpmbuild from changing the executables, and make the package reproducible.
@@ -17,8 +17,8 @@ const MACROS: [&str; 6] = [
     "_rpmfilename gantry.rpm",
 ];
 
-/// Writes the unsigned package to `directory`, as `gantry.rpm`.
-pub fn gantry(source: &Source<'_>, shared: &Tree, work: &Tree, directory: &Path) -> Outcome {
+/// Writes the unsigned package to `work`, as `gantry.rpm`.
+pub fn gantry(source: &Source<'_>, shared: &Tree, work: &Tree) -> Outcome {
     let tree = Tree::fresh(work.path("rpm-root"))?;
     tree.link_all(shared, "usr")?;
     contents::units(&tree, "usr/", "/usr/bin")?;
@@ -30,10 +30,9 @@ pub fn gantry(source: &Source<'_>, shared: &Tree, work: &Tree, directory: &Path)
     let mut command = Command::new("rpmbuild");
     command.args(["-bb", "--target", source.arch.cpu, "--buildroot"]).arg(tree.path(""));
     let places =
-        [("_topdir", work.path("rpm")), ("_dbpath", work.path("rpm/db")), ("_rpmdir", directory.into())];
+        [("_topdir", work.path("rpm")), ("_dbpath", work.path("rpm/db")), ("_rpmdir", work.path(""))];
     let places = places.map(|(name, path)| format!("{name} {}", path.display()));
-    let payload =
-        format!("_binary_payload w{}.gzdio", if source.profile == super::Profile::Release { 9 } else { 1 });
+    let payload = format!("_binary_payload w{}.gzdio", source.profile.gzip_level());
     for definition in MACROS.into_iter().chain(places.iter().chain([&payload]).map(String::as_str)) {
         command.args(["--define", definition]);
     }

@@ -81,6 +81,11 @@ pub fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|e| format!("failed to read {}: {e}", path.display()))
 }
 
+/// Renames a file or a directory.
+pub fn rename(from: &Path, to: &Path) -> Outcome {
+    fs::rename(from, to).map_err(|e| format!("failed to rename {} to {}: {e}", from.display(), to.display()))
+}
+
 /// Removes a directory recursively if it exists.
 pub fn remove(directory: &Path) -> Outcome {
     match fs::remove_dir_all(directory) {

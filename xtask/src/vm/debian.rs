@@ -149,7 +149,7 @@ pub fn disk(directory: &Path) -> Result<PathBuf, String> {
     finish(&tree)?;
     let half = directory.join("debian.part");
     make_disk(&tree, &half, SIZE)?;
-    std::fs::rename(&half, &disk).map_err(|e| format!("failed to rename {}: {e}", half.display()))?;
+    crate::package::tree::rename(&half, &disk)?;
     std::fs::write(&list, wanted).map_err(|e| format!("failed to write {}: {e}", list.display()))?;
     Ok(disk)
 }

@@ -65,7 +65,7 @@ pub fn get(directory: &Path, arch: Arch) -> Result<Kernel, String> {
         archive.ok_or_else(|| format!("apt-get download {package} left no .deb in {}", half.display()))?;
     unpack(archive, &half)?;
     let _ = std::fs::remove_dir_all(&unpacked);
-    std::fs::rename(&half, &unpacked).map_err(|e| format!("failed to rename {}: {e}", half.display()))?;
+    crate::package::tree::rename(&half, &unpacked)?;
     find(&unpacked).ok_or_else(|| format!("{package} has no kernel with modules in {}", unpacked.display()))
 }
 
