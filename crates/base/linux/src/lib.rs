@@ -32,6 +32,7 @@ pub mod entry;
 pub mod executable;
 pub mod file;
 pub mod file_lock;
+pub mod file_system;
 pub mod host;
 pub mod keyring;
 pub mod mount;

@@ -1,14 +1,13 @@
 //! Network namespaces: creating them, pinning them with bind mounts, opening them and running code inside
 //! them.
 
+use crate::file_system::FileSystem;
 use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::{MountFlags, UnmountFlags};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// `NSFS_MAGIC` of statfs(2).
-const NSFS_MAGIC: i64 = 0x6e73_6673;
 /// The ioctl that returns a socket's network namespace (linux/sockios.h).
 const SIOCGSKNS: libc::Ioctl = 0x894c;
 
@@ -106,8 +105,7 @@ impl NetNs {
             source: source.into(),
         };
         let fd = rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(fail)?;
-        let kind = rustix::fs::fstatfs(&fd).map_err(fail)?.f_type;
-        if kind != NSFS_MAGIC {
+        if FileSystem::from(rustix::fs::fstatfs(&fd).map_err(fail)?) != FileSystem::Nsfs {
             return Err(Error::NotNamespace { path: path.to_owned() });
         }
         Ok(Self { fd })

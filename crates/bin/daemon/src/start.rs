@@ -238,9 +238,6 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
         tracing::warn!("{warning}");
     }
     let lock = format::claim(&settings.data_root)?;
-    if let Some(problem) = api::data_root_problem(&settings) {
-        tracing::warn!("{problem}");
-    }
     std::fs::create_dir_all(&settings.run_root)
         .map_err(file("create the runtime directory", &settings.run_root))?;
     let helper_cgroup = settings.delegated_cgroup.as_deref().map(HelperCgroup::open).transpose();

@@ -7,6 +7,7 @@ use crate::container::Container;
 use crate::error::{Error, Result, io};
 use crate::record::Rootfs;
 use gantry_images::changes::look_up;
+use gantry_linux::file_system::FileSystem;
 use gantry_linux::mount::{DetachedMount, MountError};
 use gantry_linux::namespace::{self, Namespaces};
 use gantry_linux::root::{Links, Root};
@@ -21,8 +22,6 @@ use std::path::{Path, PathBuf};
 
 /// Maximum bytes read from a passwd or group file.
 const MAX_USER_FILE_BYTES: u64 = 8 << 20;
-/// The file system type of overlayfs in statfs(2).
-const OVERLAYFS_MAGIC: rustix::fs::FsWord = 0x794c_7630;
 
 /// Access mode for a container's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,7 +114,7 @@ fn mount_in_use(container: &Container) -> Result<Option<DetachedMount>> {
         return Ok(None);
     };
     let is_overlay =
-        |mount: &DetachedMount| rustix::fs::fstatfs(mount).is_ok_and(|found| found.f_type == OVERLAYFS_MAGIC);
+        |mount: &DetachedMount| rustix::fs::fstatfs(mount).map(FileSystem::from) == Ok(FileSystem::Overlay);
     Ok(DetachedMount::bind_root_of(namespace.as_fd()).ok().filter(is_overlay))
 }
 

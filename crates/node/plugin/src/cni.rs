@@ -14,6 +14,7 @@ mod outcome;
 
 pub use config::{InvalidConfig, NetworkList};
 pub use exec::Failure;
+use gantry_linux::file_system::FileSystem;
 pub use outcome::Outcome;
 
 use config::PluginConfig;
@@ -266,8 +267,7 @@ fn is_encodable((name, value): &(String, String)) -> bool {
 }
 
 fn is_namespace(path: &Path) -> bool {
-    // NSFS_MAGIC in statfs(2).
-    rustix::fs::statfs(path).is_ok_and(|filesystem| filesystem.f_type == 0x6e73_6673)
+    matches!(FileSystem::from_path(path), Ok(FileSystem::Nsfs))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Host checks: clock, disk and current user.
 
 use super::Finding;
+use gantry_linux::file_system::FileSystem;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -94,21 +95,10 @@ fn disk(data_root: &Path) -> Vec<Finding> {
 }
 
 fn file_system(place: &Path) -> Finding {
-    let magic = rustix::fs::statfs(place).map(|s| s.f_type).unwrap_or(0);
-    // linux/magic.h
-    let name = match magic {
-        0xef53 => "ext4",
-        0x5846_5342 => "xfs",
-        0x9123_683e => "btrfs",
-        0x0102_1994 => "tmpfs",
-        0x794c_7630 => "overlay",
-        0x6969 => "nfs",
-        0x2fc1_2fc1 => "zfs",
-        _ => "other",
-    };
-    let what = format!("{} is {name} ({magic:#x})", place.display());
-    match name {
-        "nfs" | "overlay" => Finding::warn(
+    let kind = FileSystem::from_path(place).unwrap_or(FileSystem::Other);
+    let what = format!("{} is on {}", place.display(), kind.name());
+    match kind {
+        _ if kind.refuses_upper_layer() => Finding::warn(
             "host file system",
             what,
             "containers cannot start because overlayfs cannot store a container's writable layer on this \
@@ -116,7 +106,7 @@ fn file_system(place: &Path) -> Finding {
             "put the data root (--data-root) on a local ext4, xfs or btrfs file system. In a container, mount \
              a volume there",
         ),
-        "tmpfs" => Finding::warn(
+        FileSystem::Tmpfs => Finding::warn(
             "host file system",
             what,
             "images and volumes are lost on reboot",

@@ -4,15 +4,17 @@ use crate::settings::{RegistryAccess, Settings};
 use crate::signatures;
 use gantry_api::system::{AddressPool, IndexInfo, InfoResponse, RegistryConfig, WarningKind};
 use gantry_api_server::ApiSettings;
+use gantry_linux::file_system::FileSystem;
 use gantry_network::Networks;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) fn settings(settings: &Settings, id: &str, networks: &Arc<Networks>) -> ApiSettings {
     let (all, networks) = (settings.clone(), Arc::clone(networks));
+    let data_root = data_root_problem(settings).inspect(|problem| tracing::warn!("{problem}"));
     ApiSettings {
         info: info(settings, id),
-        warnings: Box::new(move || warnings(&all, &networks)),
+        warnings: Box::new(move || warnings(&all, &networks, data_root.as_deref())),
         is_rootless: settings.is_rootless,
         has_cgroups: settings.has_cgroups(),
         buildkit: settings.has_feature("buildkit"),
@@ -53,27 +55,23 @@ fn info(settings: &Settings, id: &str) -> InfoResponse {
     }
 }
 
-/// Explains why containers cannot start, if overlayfs refuses the data root's file system as an upper layer.
-pub(super) fn data_root_problem(settings: &Settings) -> Option<String> {
-    // linux/magic.h
-    let (kind, remedy) = match rustix::fs::statfs(&settings.data_root).ok()?.f_type {
-        0x794c_7630 => ("overlayfs", "If the daemon runs in a container, mount a volume there"),
-        0x6969 => ("NFS", "Move it to a local disk"),
-        _ => return None,
-    };
-    let path = settings.data_root.display();
+/// Explains why containers cannot start, if that is due to the data root's file system.
+fn data_root_problem(settings: &Settings) -> Option<String> {
+    let kind = FileSystem::from_path(&settings.data_root).ok().filter(|it| it.refuses_upper_layer())?.name();
     Some(format!(
-        "containers cannot start, because the data root {path} is on {kind}. {remedy}, or set --data-root"
+        "containers cannot start, because the data root {} is on {kind}. Set --data-root to a local disk. If \
+         the daemon runs in a container, mount a volume there",
+        settings.data_root.display()
     ))
 }
 
-fn warnings(settings: &Settings, networks: &Networks) -> Vec<(WarningKind, String)> {
+fn warnings(settings: &Settings, networks: &Networks, data_root: Option<&str>) -> Vec<(WarningKind, String)> {
     let is_rate_ignored = settings.network_rate.is_some() && networks.reservable_rate().is_none();
     let ignored_rate = is_rate_ignored
         .then(|| "--network-rate has no effect: see the daemon's log for the reason".to_owned());
     let current = [
         (WarningKind::Other, settings.rootless().and_then(|dir| dir.network_problem())),
-        (WarningKind::Other, data_root_problem(settings)),
+        (WarningKind::Other, data_root.map(str::to_owned)),
         (WarningKind::IgnoredSetting, ignored_rate),
         (WarningKind::SignaturePolicy, signatures::warning(&settings.registries)),
     ];

@@ -4,17 +4,11 @@ use super::Controller;
 use crate::failure::Failure;
 use gantry_cluster::executor::TaskError;
 use gantry_engine::{ContainerView, MountPoint};
+use gantry_linux::file_system::FileSystem;
 use gantry_model::task::TaskVolume;
-use rustix::fs::FsWord;
-
-/// The types that statfs(2) reports for file systems that only one machine can mount: ext4, XFS, btrfs, ZFS,
-/// F2FS and bcachefs.
-const LOCAL_FILE_SYSTEMS: [FsWord; 6] =
-    [0xEF53, 0x5846_5342, 0x9123_683E, 0x2FC1_2FC1, 0xF2F5_2010, 0xCA45_1A4E];
 
 fn is_local_directory(path: &str) -> bool {
-    rustix::fs::statfs(path).is_ok_and(|found| LOCAL_FILE_SYSTEMS.contains(&found.f_type))
-        && std::path::Path::new(path).is_dir()
+    matches!(FileSystem::from_path(path), Ok(FileSystem::Local(_))) && std::path::Path::new(path).is_dir()
 }
 
 impl Controller {

@@ -5,6 +5,7 @@ use super::Containers;
 use crate::dirs::{is_mount_point, remove_small};
 use crate::error::{Result, io, parameter};
 use crate::request::InjectedFile;
+use gantry_linux::file_system::FileSystem;
 use gantry_model::id::ContainerId;
 use gantry_model::secret::ENVIRONMENT_DIR;
 use parking_lot::Mutex;
@@ -15,8 +16,6 @@ use std::path::{Path, PathBuf};
 static FILES_LOCK: Mutex<()> = Mutex::new(());
 /// The unit in which tmpfs allocates memory on most machines.
 const PAGE_SIZE: u64 = 4096;
-/// The file system type of tmpfs in statfs(2).
-const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
 impl Containers {
     fn files_dir(&self, id: &ContainerId) -> PathBuf {
@@ -29,10 +28,10 @@ impl Containers {
     fn keep_files_in_memory(&self) -> Result<()> {
         use rustix::mount::{MountFlags, mount};
         let dir = self.context.config.run_dir.join("f");
-        let kind = rustix::fs::statfs(&dir).map_err(|error| io("stat", &dir)(error.into()))?.f_type;
+        let kind = FileSystem::from_path(&dir).map_err(io("stat", &dir))?;
         let flags = rustix::fs::statvfs(&dir).map_err(|error| io("stat", &dir)(error.into()))?.f_flag;
         let in_use = || std::fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some());
-        if kind == TMPFS_MAGIC && (!flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC) || in_use()) {
+        if kind == FileSystem::Tmpfs && (!flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC) || in_use()) {
             return Ok(());
         }
         let flags = MountFlags::NOSUID | MountFlags::NODEV;

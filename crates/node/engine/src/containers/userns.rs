@@ -10,6 +10,7 @@ use crate::error::{Conflict, Result, io, parameter};
 use crate::ids::{self, IdMap};
 use crate::record::Record;
 use crate::spec::{self, Environment};
+use gantry_linux::file_system::FileSystem;
 use gantry_linux::namespace::{self, Namespaces};
 use gantry_linux::userns;
 use gantry_model::container::{
@@ -20,9 +21,6 @@ use std::collections::BTreeSet;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-/// The file system type of overlayfs in statfs(2).
-const OVERLAYFS_MAGIC: rustix::fs::FsWord = 0x794c_7630;
 
 /// An open user namespace.
 pub(super) struct UserNs {
@@ -211,7 +209,7 @@ impl Containers {
             // The overlays of a build step already have ID-mapped layers.
             MountSource::Bind { .. } => {
                 record.is_transient()
-                    && rustix::fs::statfs(source).is_ok_and(|stat| stat.f_type != OVERLAYFS_MAGIC)
+                    && FileSystem::from_path(source).is_ok_and(|it| it != FileSystem::Overlay)
             }
             MountSource::Image { .. } | MountSource::Tmpfs { .. } => false,
         }
