@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::container::{Empty, one_or_many};
+use gantry_model::container::{Empty, HealthConfig, one_or_many};
 use gantry_model::digest::Digest;
 use gantry_model::json;
 use gantry_model::platform::Platform;
@@ -394,38 +394,13 @@ pub struct RunConfig {
     pub shell: Option<Vec<String>>,
     /// The health check (Docker extension).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub healthcheck: Option<Healthcheck>,
+    pub healthcheck: Option<HealthConfig>,
     /// `ONBUILD` triggers (Docker extension).
     #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Option::is_none")]
     pub on_build: Option<Vec<String>>,
     /// Whether the command is already escaped as one line (Docker extension for Windows).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub args_escaped: Option<bool>,
-}
-
-/// A health check definition (Docker extension). Durations are in nanoseconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Healthcheck {
-    /// The command to run: `["CMD", …]` to execute it directly, `["CMD-SHELL", line]` to use a shell, or
-    /// `["NONE"]` to disable the check.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub test: Option<Vec<String>>,
-    /// Time between checks in nanoseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub interval: Option<i64>,
-    /// Time limit per check in nanoseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<i64>,
-    /// Startup grace period in nanoseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start_period: Option<i64>,
-    /// Time between checks during the start period, in nanoseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start_interval: Option<i64>,
-    /// Number of consecutive failures before the container is unhealthy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub retries: Option<i64>,
 }
 
 /// The compression format of a tarball.

@@ -24,15 +24,15 @@ pub struct HealthConfig {
     /// Timeout for a single check; default 30 s.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub timeout: i64,
-    /// Number of consecutive failures after which the container is unhealthy; default 3.
-    #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
-    pub retries: i64,
     /// Grace period after startup during which failures are not counted.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub start_period: i64,
     /// Interval between checks in the start period; default 5 s.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub start_interval: i64,
+    /// Number of consecutive failures after which the container is unhealthy; default 3.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
+    pub retries: i64,
 }
 
 /// A mount, as specified with `--mount`.

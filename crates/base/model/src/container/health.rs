@@ -1,5 +1,6 @@
 //! Container health checks.
 
+use super::HealthConfig;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -32,4 +33,28 @@ pub enum HealthTest {
     Exec(Vec<String>),
     /// A command line that is run by the container's shell.
     Shell(String),
+}
+
+impl From<&HealthCheck> for HealthConfig {
+    fn from(check: &HealthCheck) -> Self {
+        let nanos = |time: Option<Duration>| {
+            time.map_or(0, |time| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX))
+        };
+        let words = |kind: &str, words: &[String]| {
+            std::iter::once(kind.to_owned()).chain(words.iter().cloned()).collect::<Vec<_>>()
+        };
+        Self {
+            test: match &check.test {
+                None => Vec::new(),
+                Some(HealthTest::Off) => words("NONE", &[]),
+                Some(HealthTest::Exec(command)) => words("CMD", command),
+                Some(HealthTest::Shell(line)) => words("CMD-SHELL", std::slice::from_ref(line)),
+            },
+            interval: nanos(check.interval),
+            timeout: nanos(check.timeout),
+            retries: check.retries.map_or(0, i64::from),
+            start_period: nanos(check.start_period),
+            start_interval: nanos(check.start_interval),
+        }
+    }
 }

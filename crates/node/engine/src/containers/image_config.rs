@@ -5,8 +5,10 @@
 //! fix the setting and the application may not need it. Settings that the user supplies are validated
 //! elsewhere.
 
-use gantry_images::oci::{Healthcheck, RunConfig};
-use gantry_model::container::{Empty, HealthCheck, HealthTest, Port, ProcessConfig, StopTimeout, clean_path};
+use gantry_images::oci::RunConfig;
+use gantry_model::container::{
+    Empty, HealthCheck, HealthConfig, HealthTest, Port, ProcessConfig, StopTimeout, clean_path,
+};
 use gantry_model::overlay::Transport;
 use std::path::Path;
 use std::time::Duration;
@@ -55,26 +57,23 @@ fn exposed_ports(text: &str) -> Option<impl Iterator<Item = Port> + use<>> {
     Some(numbers.filter(|number| *number > 0).map(move |number| Port { number, protocol }))
 }
 
-fn health(check: &Healthcheck) -> Option<HealthCheck> {
-    let test = match check.test.as_deref().unwrap_or_default().split_first() {
+fn health(check: &HealthConfig) -> Option<HealthCheck> {
+    let test = match check.test.split_first() {
         None => None,
         Some((kind, _)) if kind == "NONE" => Some(HealthTest::Off),
         Some((kind, words)) if kind == "CMD" => Some(HealthTest::Exec(words.to_vec())),
         Some((kind, [line, ..])) if kind == "CMD-SHELL" => Some(HealthTest::Shell(line.clone())),
         Some(_) => return None,
     };
-    let time = |nanos: Option<i64>| {
-        nanos
-            .filter(|nanos| *nanos >= MIN_HEALTH_DURATION)
-            .map(|nanos| Duration::from_nanos(nanos.unsigned_abs()))
-    };
+    let time =
+        |nanos: i64| (nanos >= MIN_HEALTH_DURATION).then(|| Duration::from_nanos(nanos.unsigned_abs()));
     Some(HealthCheck {
         test,
         interval: time(check.interval),
         timeout: time(check.timeout),
         start_period: time(check.start_period),
         start_interval: time(check.start_interval),
-        retries: check.retries.and_then(|count| u32::try_from(count).ok()).filter(|count| *count > 0),
+        retries: u32::try_from(check.retries).ok().filter(|count| *count > 0),
     })
 }
 
@@ -100,28 +99,9 @@ pub fn run_config(program: &ProcessConfig) -> RunConfig {
             StopTimeout::After(time) => i64::try_from(time.as_secs()).unwrap_or(i64::MAX),
         }),
         shell: program.shell.clone(),
-        healthcheck: program.health.as_ref().map(written_health),
+        healthcheck: program.health.as_ref().map(HealthConfig::from),
         on_build: program.on_build.clone(),
         args_escaped: None,
-    }
-}
-
-fn written_health(check: &HealthCheck) -> Healthcheck {
-    let nanos = |time: Option<Duration>| time.map(|time| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
-    let words = |kind: &str, words: &[String]| {
-        std::iter::once(kind.to_owned()).chain(words.iter().cloned()).collect::<Vec<_>>()
-    };
-    Healthcheck {
-        test: check.test.as_ref().map(|test| match test {
-            HealthTest::Off => words("NONE", &[]),
-            HealthTest::Exec(command) => words("CMD", command),
-            HealthTest::Shell(line) => words("CMD-SHELL", std::slice::from_ref(line)),
-        }),
-        interval: nanos(check.interval),
-        timeout: nanos(check.timeout),
-        start_period: nanos(check.start_period),
-        start_interval: nanos(check.start_interval),
-        retries: check.retries.map(i64::from),
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn shown(program: &ProcessConfig) -> ContainerConfig {
         exposed_ports: program.exposed_ports.iter().map(|port| (port.to_string(), Empty {})).collect(),
         env: program.env.clone(),
         cmd: program.cmd.clone(),
-        healthcheck: program.health.as_ref().map(shown_health),
+        healthcheck: program.health.as_ref().map(HealthConfig::from),
         volumes: program.volumes.iter().map(|path| (path.clone(), Empty {})).collect(),
         working_dir: program.working_dir.clone(),
         entrypoint: program.entrypoint.clone(),
@@ -94,27 +94,6 @@ pub fn health(config: &HealthConfig) -> Result<HealthCheck, Invalid> {
         start_interval: time("StartInterval", config.start_interval)?,
         retries: u32::try_from(config.retries).ok().filter(|count| *count > 0),
     })
-}
-
-fn shown_health(check: &HealthCheck) -> HealthConfig {
-    let nanos =
-        |time: Option<Duration>| time.map_or(0, |time| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
-    let words = |kind: &str, words: &[String]| {
-        std::iter::once(kind.to_owned()).chain(words.iter().cloned()).collect::<Vec<_>>()
-    };
-    HealthConfig {
-        test: match &check.test {
-            None => Vec::new(),
-            Some(HealthTest::Off) => words("NONE", &[]),
-            Some(HealthTest::Exec(command)) => words("CMD", command),
-            Some(HealthTest::Shell(line)) => words("CMD-SHELL", std::slice::from_ref(line)),
-        },
-        interval: nanos(check.interval),
-        timeout: nanos(check.timeout),
-        retries: check.retries.map_or(0, i64::from),
-        start_period: nanos(check.start_period),
-        start_interval: nanos(check.start_interval),
-    }
 }
 
 #[cfg(test)]
