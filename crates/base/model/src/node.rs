@@ -11,7 +11,7 @@ use crate::{empty_as_none, nullable};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -446,4 +446,19 @@ pub struct WindowView {
     pub nodes: Vec<String>,
     /// Current or next occurrence. Unset if all occurrences are in the past.
     pub next: Option<Maintenance>,
+}
+
+/// What is reserved on a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Reserved {
+    /// CPU, in billionths of a core.
+    #[serde(rename = "NanoCPUs")]
+    pub nano_cpus: i64,
+    /// Memory, in bytes.
+    pub memory_bytes: i64,
+    /// Disk space, in bytes.
+    pub disk_bytes: i64,
+    /// Host ports, for any protocol.
+    pub ports: BTreeSet<u16>,
 }

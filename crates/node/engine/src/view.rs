@@ -1,5 +1,6 @@
 //! Read-only snapshots of containers: spec, state, names, mounts and networks.
 
+pub use gantry_model::container::MountPoint;
 use gantry_model::container::{BoundAddress, ContainerStatus, Port, Spec};
 use gantry_model::digest::ImageId;
 use gantry_model::endpoint::Memberships;
@@ -231,31 +232,6 @@ pub struct HealthResult {
     pub exit_code: i32,
     /// The first 4096 bytes of the check's output.
     pub output: String,
-}
-
-/// One mount of a container (Docker API: `MountPoint`).
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct MountPoint {
-    /// Mount type: `bind`, `volume`, `image` or `tmpfs`.
-    pub r#type: String,
-    /// Volume name.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub name: String,
-    /// Path on the host.
-    pub source: String,
-    /// Path in the container.
-    pub destination: String,
-    /// Volume driver.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub driver: String,
-    /// Mount options as specified by the user.
-    pub mode: String,
-    /// Whether the mount is writable.
-    #[serde(rename = "RW")]
-    pub rw: bool,
-    /// Propagation mode, such as `rprivate`.
-    pub propagation: String,
 }
 
 /// A container's networks.

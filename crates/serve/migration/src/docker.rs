@@ -24,7 +24,7 @@ use data_root::DataRoot;
 use gantry_api::config::{ContainerConfig, EndpointSettings, HostConfig};
 use gantry_api::migration::Request;
 use gantry_linux::root::{Links, Root};
-use gantry_model::container::ContainerStatus;
+use gantry_model::container::{ContainerStatus, MountPoint};
 use gantry_model::network::Network;
 use gantry_model::nullable;
 use jiff::Timestamp;
@@ -122,17 +122,6 @@ pub struct State {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Health {
     pub status: String,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct MountPoint {
-    pub r#type: String,
-    pub name: String,
-    pub source: String,
-    pub destination: String,
-    #[serde(rename = "RW")]
-    pub rw: bool,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]

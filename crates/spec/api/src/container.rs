@@ -1,6 +1,7 @@
 //! Request and response types for the container endpoints.
 
 use crate::config::{ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig, PortBinding};
+pub use gantry_model::container::MountPoint;
 use gantry_model::nullable;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -143,31 +144,6 @@ pub struct Port {
     pub public_port: Option<u16>,
     /// Protocol: `tcp`, `udp` or `sctp`.
     pub r#type: String,
-}
-
-/// One mount of a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct MountPoint {
-    /// Mount type, such as `bind`, `volume` or `tmpfs`.
-    pub r#type: String,
-    /// Volume name.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub name: String,
-    /// Path on the host.
-    pub source: String,
-    /// Path inside the container.
-    pub destination: String,
-    /// Volume driver.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub driver: String,
-    /// Mount options as specified by the user.
-    pub mode: String,
-    /// Whether the mount is writable.
-    #[serde(rename = "RW")]
-    pub rw: bool,
-    /// Mount propagation mode.
-    pub propagation: String,
 }
 
 /// Response of `GET /containers/{id}/json`.

@@ -1,13 +1,12 @@
 //! The bodies of the swarm endpoints, apart from the objects of `gantry_model`.
 
 use gantry_model::id::TaskId;
-use gantry_model::node::Node;
+use gantry_model::node::{Node, Reserved};
 use gantry_model::nullable;
 use gantry_model::secret::DataSpec;
 use gantry_model::store::StoreSpec;
 use gantry_model::swarm::{Cluster, JoinTokens, SwarmSpec};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// The body of `POST /swarm/init`.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -175,21 +174,6 @@ pub struct NodeUsage {
     /// Who has its generic resources, if it has any.
     #[serde(rename = "GantryHolders", skip_serializing_if = "Option::is_none")]
     pub holders: Option<Vec<ResourceHolder>>,
-}
-
-/// What is reserved on a node.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Reserved {
-    /// CPU, in billionths of a core.
-    #[serde(rename = "NanoCPUs")]
-    pub nano_cpus: i64,
-    /// Memory, in bytes.
-    pub memory_bytes: i64,
-    /// Disk space, in bytes.
-    pub disk_bytes: i64,
-    /// Host ports, for any protocol.
-    pub ports: BTreeSet<u16>,
 }
 
 /// A task that has a generic resource.

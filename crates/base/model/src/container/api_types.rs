@@ -176,3 +176,28 @@ where
 
     source.deserialize_any(OneOrManyVisitor(std::marker::PhantomData))
 }
+
+/// One mount of a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct MountPoint {
+    /// Mount type: `bind`, `volume`, `image` or `tmpfs`.
+    pub r#type: String,
+    /// Volume name.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// Path on the host.
+    pub source: String,
+    /// Path inside the container.
+    pub destination: String,
+    /// Volume driver.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub driver: String,
+    /// Mount options as specified by the user.
+    pub mode: String,
+    /// Whether the mount is writable.
+    #[serde(rename = "RW")]
+    pub rw: bool,
+    /// Propagation mode, such as `rprivate`.
+    pub propagation: String,
+}

@@ -13,7 +13,7 @@ use crate::index::{holds_resources, is_live};
 use crate::resource::Typed;
 use crate::state::State;
 use gantry_model::id::{NodeId, ServiceId};
-use gantry_model::node::Node;
+use gantry_model::node::{Node, Reserved};
 use gantry_model::offer::{ReservedResources, reservation_of};
 use gantry_model::service::{PublishMode, ServiceSpec};
 use gantry_model::task::Task;
@@ -22,23 +22,7 @@ use gantry_resources::reservation::Reservation;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::volume_standby::VolumeStandby;
-use serde::Serialize;
 use std::collections::BTreeSet;
-
-/// Everything that is reserved on a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Reserved {
-    /// CPU, in billionths of a core.
-    #[serde(rename = "NanoCPUs")]
-    pub nano_cpus: i64,
-    /// Memory, in bytes.
-    pub memory_bytes: i64,
-    /// Disk space, in bytes.
-    pub disk_bytes: i64,
-    /// Host ports, for any protocol.
-    pub ports: BTreeSet<u16>,
-}
 
 /// Returns what is reserved on a node.
 pub fn reserved(state: &State, node: &Node) -> Reserved {

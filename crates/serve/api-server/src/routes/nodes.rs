@@ -5,7 +5,7 @@ use crate::daemon::Shared;
 use crate::routing::Routes;
 use axum::extract::Path;
 use gantry_api::filters::Filters;
-use gantry_api::swarm::{NodeDetails, NodeUsage, Reserved, ResourceHolder};
+use gantry_api::swarm::{NodeDetails, NodeUsage, ResourceHolder};
 use gantry_auth::resource::sees_task;
 use gantry_auth::{Principal, forwarded_identity};
 use gantry_endpoints::cluster::ConnectToNode;
@@ -77,8 +77,6 @@ fn shown(mut node: Node) -> Node {
 
 async fn inspect(daemon: Shared, principal: Principal, Path(id): Path<String>) -> Reply {
     let (node, state) = (daemon.cluster.node(&id).await?, daemon.cluster.state().await?);
-    let gantry_planner::reservation::Reserved { nano_cpus, memory_bytes, disk_bytes, ports } =
-        gantry_planner::reservation::reserved(&state, &node);
     let holds = |task: &&Arc<Task>| {
         task.node_id == node.id && !task.status.state.is_terminal() && sees_task(&principal, &state, task)
     };
@@ -94,7 +92,7 @@ async fn inspect(daemon: Shared, principal: Principal, Path(id): Path<String>) -
     };
     let has_resources = !node.description.resources.generic_resources.is_empty();
     let usage = NodeUsage {
-        reserved: Reserved { nano_cpus, memory_bytes, disk_bytes, ports },
+        reserved: gantry_planner::reservation::reserved(&state, &node),
         disk_capacity: node.disk_bytes().unwrap_or(0),
         holders: has_resources.then(|| holders().collect()),
     };

@@ -1,10 +1,11 @@
 //! Layout of Docker's data root, and offline inventory of a stopped Docker.
 
 use super::swarm::Swarm;
-use super::{Container, Inventory, MountPoint, Volume, bolt};
+use super::{Container, Inventory, Volume, bolt};
 use crate::error::{Error, Result, on};
 use crate::files;
 use gantry_model::container::ContainerStatus;
+use gantry_model::container::MountPoint;
 use gantry_model::error::chain;
 use gantry_model::id::NetworkId;
 use gantry_model::network::{ConfigFrom, Ipam, IpamConfig, Network, NetworkSpec};

@@ -4,7 +4,7 @@ use crate::daemon::Daemon;
 use gantry_api::config::{EndpointSettings, PortBinding, PortMap, endpoint_settings};
 use gantry_api::container::{
     ContainerInspect, ContainerState, ContainerSummary, GraphDriver, Health, HealthResult, HealthSummary,
-    LegacyNetworkSettings, MountPoint, NetworkSettings, Port, SummaryHostConfig, SummaryNetworks,
+    LegacyNetworkSettings, NetworkSettings, Port, SummaryHostConfig, SummaryNetworks,
 };
 use gantry_api::time;
 use gantry_engine::{ContainerView, HealthStatus, StateView};
@@ -39,7 +39,7 @@ pub fn summary(daemon: &Daemon, container: &ContainerView) -> ContainerSummary {
             annotations: container.spec.annotations.clone(),
         },
         network_settings: SummaryNetworks { networks: networks(container) },
-        mounts: mounts(container),
+        mounts: container.mounts.clone(),
         ..ContainerSummary::default()
     }
 }
@@ -116,20 +116,6 @@ fn port_map(map: &PublishedPorts) -> PortMap {
     map.iter().map(|(port, all)| (port.to_string(), places(all))).collect()
 }
 
-fn mounts(container: &ContainerView) -> Vec<MountPoint> {
-    let one = |mount: &gantry_engine::MountPoint| MountPoint {
-        r#type: mount.r#type.clone(),
-        name: mount.name.clone(),
-        source: mount.source.clone(),
-        destination: mount.destination.clone(),
-        driver: mount.driver.clone(),
-        mode: mount.mode.clone(),
-        rw: mount.rw,
-        propagation: mount.propagation.clone(),
-    };
-    container.mounts.iter().map(one).collect()
-}
-
 /// Builds a container's inspect response.
 pub fn inspect(container: &ContainerView) -> ContainerInspect {
     let path = |path: &std::path::Path| path.to_string_lossy().into_owned();
@@ -156,7 +142,7 @@ pub fn inspect(container: &ContainerView) -> ContainerInspect {
             .then(|| container.exec_ids.iter().map(ToString::to_string).collect()),
         host_config,
         graph_driver: graph_driver(container),
-        mounts: mounts(container),
+        mounts: container.mounts.clone(),
         config,
         network_settings: network_settings(container),
         ..ContainerInspect::default()
