@@ -24,6 +24,7 @@ pub use resources::*;
 pub use shared_sandbox::*;
 pub use spec::*;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// A container's state.
@@ -80,6 +81,29 @@ pub fn check_name(name: &str) -> Result<&str, InvalidName> {
         && bare.len() <= 255
         && bytes.all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'));
     if good { Ok(bare) } else { Err(InvalidName(name.to_owned())) }
+}
+
+/// Options for reading a log. The default is all of both streams, without following.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogOptions {
+    /// Whether to include standard output.
+    pub stdout: bool,
+    /// Whether to include standard error.
+    pub stderr: bool,
+    /// Earliest timestamp to include.
+    pub since: Option<Timestamp>,
+    /// Latest timestamp to include.
+    pub until: Option<Timestamp>,
+    /// Number of lines to read before `until`, or from the end of the log. `None` reads all lines.
+    pub tail: Option<usize>,
+    /// Whether to keep streaming until the container exits.
+    pub follow: bool,
+}
+
+impl Default for LogOptions {
+    fn default() -> Self {
+        Self { stdout: true, stderr: true, follow: false, tail: None, since: None, until: None }
+    }
 }
 
 #[cfg(test)]

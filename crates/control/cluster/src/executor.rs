@@ -18,6 +18,7 @@ mod move_client;
 mod tracker_client;
 
 pub use crate::rpc::stream::NodeStream;
+pub use gantry_model::container::LogOptions;
 pub use move_client::MoveClient;
 pub use tracker_client::TrackerClient;
 
@@ -410,29 +411,6 @@ impl<E: std::error::Error + Send + Sync + 'static> From<E> for TaskError {
 impl std::fmt::Display for TaskError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&crate::error::chain(&*self.0))
-    }
-}
-
-/// Options for reading logs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogOptions {
-    /// Whether to include stdout.
-    pub stdout: bool,
-    /// Whether to include stderr.
-    pub stderr: bool,
-    /// Whether to keep streaming until the task exits.
-    pub follow: bool,
-    /// Number of lines to return from the end of the log; `None` means all.
-    pub tail: Option<u64>,
-    /// Earliest timestamp to include.
-    pub since: Option<jiff::Timestamp>,
-    /// Latest timestamp to include.
-    pub until: Option<jiff::Timestamp>,
-}
-
-impl Default for LogOptions {
-    fn default() -> Self {
-        Self { stdout: true, stderr: true, follow: false, tail: None, since: None, until: None }
     }
 }
 

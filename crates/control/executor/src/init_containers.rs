@@ -165,7 +165,7 @@ pub(crate) async fn create(
 
 /// Returns the end of a container's log, or an empty string if the log driver cannot read it.
 pub(crate) async fn output(engine: &Engine, id: &str) -> String {
-    let options = LogOptions { stdout: true, stderr: true, tail: Some(10), ..LogOptions::default() };
+    let options = LogOptions { tail: Some(10), ..LogOptions::default() };
     let Ok(mut lines) = engine.processes.logs(id, options).await else { return String::new() };
     let mut tail = Vec::new();
     while let Some(Ok(line)) = lines.next().await {

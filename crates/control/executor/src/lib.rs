@@ -490,15 +490,7 @@ async fn container_logs(engine: &Engine, task: &Task, options: &LogOptions) -> R
     let Some(view) = find(engine, &task.id).or_else(passed_on) else {
         return Err(Failure::NoLog(task.id.clone()).into());
     };
-    let wanted = gantry_engine::LogOptions {
-        stdout: options.stdout,
-        stderr: options.stderr,
-        since: options.since,
-        until: options.until,
-        tail: options.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
-        follow: options.follow,
-    };
-    let lines = engine.processes.logs(view.id.as_str(), wanted).await?;
+    let lines = engine.processes.logs(view.id.as_str(), options.clone()).await?;
     Ok(lines.map(|line| line.map(chunk).map_err(TaskError::from)).boxed())
 }
 

@@ -85,8 +85,7 @@ impl CallController {
     }
 
     async fn call(&self, host: &ContainerView) -> io::Result<Result<TaskExit, TaskError>> {
-        let options =
-            LogOptions { stdout: true, stderr: true, follow: true, tail: Some(0), ..LogOptions::default() };
+        let options = LogOptions { follow: true, tail: Some(0), ..LogOptions::default() };
         let lines = self.engine.processes.logs(host.id.as_str(), options).await.map_err(io::Error::other)?;
         // The log file also shows a restarted daemon that the call was made.
         let mut output = Output {

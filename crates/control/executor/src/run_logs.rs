@@ -57,7 +57,7 @@ impl RunLogs {
     }
 
     async fn copy(&self, engine: &Engine, view: &ContainerView, path: &Path) -> io::Result<()> {
-        let options = gantry_engine::LogOptions { stdout: true, stderr: true, ..Default::default() };
+        let options = LogOptions::default();
         let mut lines = match engine.processes.logs(view.id.as_str(), options).await {
             // The container's log driver does not support reading.
             Err(error) if error.kind() == ErrorKind::NotImplemented => return Ok(()),
@@ -74,7 +74,7 @@ impl RunLogs {
     /// Streams a task's saved log. Ignores `follow`.
     pub(crate) async fn read(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
         let path = self.path(task);
-        let skipped = match options.tail.and_then(|tail| usize::try_from(tail).ok()) {
+        let skipped = match options.tail {
             Some(tail) => lines(&path, options.clone()).await?.count().await.saturating_sub(tail),
             None => 0,
         };

@@ -3,6 +3,7 @@
 use crate::view::{ContainerView, StateView};
 use bytes::Bytes;
 pub use gantry_images::ChangeKind;
+pub use gantry_model::container::LogOptions;
 use gantry_model::container::{ProcessConfig, Resources, RestartPolicy, Spec, StopTimeout};
 use gantry_model::digest::ImageId;
 use gantry_model::endpoint::EndpointSpec;
@@ -166,23 +167,6 @@ impl StdStream {
             Self::Stderr => "stderr",
         }
     }
-}
-
-/// Options for reading a container's log.
-#[derive(Debug, Clone, Default)]
-pub struct LogOptions {
-    /// Whether to include standard output.
-    pub stdout: bool,
-    /// Whether to include standard error.
-    pub stderr: bool,
-    /// Earliest timestamp to include.
-    pub since: Option<Timestamp>,
-    /// Latest timestamp to include.
-    pub until: Option<Timestamp>,
-    /// Number of lines to read before `until`, or from the end of the log. `None` reads all lines.
-    pub tail: Option<usize>,
-    /// Whether to keep streaming until the container exits.
-    pub follow: bool,
 }
 
 /// A log record: one line, or a fragment of a long line.

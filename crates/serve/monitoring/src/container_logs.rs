@@ -68,8 +68,7 @@ async fn follow(
     mut since: Timestamp,
     attributes: Arc<[(&'static str, String)]>,
 ) -> Timestamp {
-    let options =
-        LogOptions { stdout: true, stderr: true, since: Some(since), follow: true, ..LogOptions::default() };
+    let options = LogOptions { since: Some(since), follow: true, ..LogOptions::default() };
     // The container may have been removed, or may not have a readable log.
     let Ok(mut lines) = monitor.engine.processes.logs(&id, options).await else { return since };
     while let Some(Ok(line)) = lines.next().await {

@@ -352,7 +352,7 @@ fn logs_are_tailed_followed_and_rotated() {
         let id = node
             .create("ll", sh("for i in $(seq 200); do echo line $i; done; sleep 0.2; echo last"), host)
             .await;
-        let options = LogOptions { stdout: true, stderr: true, follow: true, ..LogOptions::default() };
+        let options = LogOptions { follow: true, ..LogOptions::default() };
         let mut followed = node.engine.processes.logs(&id, options).await.unwrap();
         node.engine.containers.start(&id).await.unwrap();
         let mut lines = Vec::new();
@@ -362,7 +362,7 @@ fn logs_are_tailed_followed_and_rotated() {
         assert_eq!(lines.last().unwrap(), "last\n");
         let path = node.engine.containers.get(&id).unwrap().log_path;
         assert!(path.with_extension("log.1").exists() && !path.with_extension("log.3").exists());
-        let options = LogOptions { stdout: true, tail: Some(2), ..LogOptions::default() };
+        let options = LogOptions { stderr: false, tail: Some(2), ..LogOptions::default() };
         let tail: Vec<_> =
             node.engine.processes.logs(&id, options).await.unwrap().map(|l| l.unwrap().bytes).collect().await;
         assert_eq!(tail, ["line 200\n", "last\n"]);

@@ -191,7 +191,7 @@ fn paused_containers_stay_paused_and_follow_works_after() {
         let node = node.reopen().await;
         assert_eq!(node.engine.containers.get(&id).unwrap().state.status, ContainerStatus::Paused);
         node.engine.containers.unpause(&id).await.unwrap();
-        let options = LogOptions { stdout: true, follow: true, tail: Some(0), ..LogOptions::default() };
+        let options = LogOptions { stderr: false, follow: true, tail: Some(0), ..LogOptions::default() };
         let lines = node.engine.processes.logs(&id, options).await.unwrap();
         assert_eq!(within(lines.take(2).count()).await, 2);
         node

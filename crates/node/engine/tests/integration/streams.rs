@@ -57,7 +57,7 @@ fn rotating(max_size: &str, max_file: &str) -> HostConfig {
 }
 
 async fn open_log(node: &Node, id: &str, follow: bool) -> ResultStream<LogLine> {
-    let options = LogOptions { stdout: true, follow, ..LogOptions::default() };
+    let options = LogOptions { stderr: false, follow, ..LogOptions::default() };
     node.engine.processes.logs(id, options).await.unwrap()
 }
 

@@ -1,6 +1,6 @@
 //! The `/tasks` endpoints, plus task and service logs.
 
-use super::containers::logs::{frame_or_raw, tail, timestamp};
+use super::containers::logs::{frame_or_raw, options, timestamp};
 use crate::daemon::Shared;
 use crate::routing::Routes;
 use axum::response::Response;
@@ -9,7 +9,6 @@ use futures_util::StreamExt;
 use gantry_api::filters::Filters;
 use gantry_api::stdcopy::Stream as Std;
 use gantry_api::task::view;
-use gantry_api::time::parse_bound;
 use gantry_auth::resource::sees_task;
 use gantry_auth::{PinnedId, Principal};
 use gantry_cluster::{LogMessage, LogMessages, LogOptions, LogSource, public_task};
@@ -21,7 +20,6 @@ use gantry_model::network::Network;
 use gantry_model::service::TaskRuntime;
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::status::is_up_to_date;
-use jiff::Timestamp;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -151,17 +149,7 @@ pub(super) struct LineFormat {
 /// Parses the parameters of a service or task log request.
 pub(super) fn log_stream(call: &RequestContext, tty: bool) -> Result<(LogOptions, LineFormat), ApiError> {
     let query = &call.query;
-    let options = LogOptions {
-        stdout: query.flag("stdout"),
-        stderr: query.flag("stderr"),
-        follow: query.flag("follow"),
-        tail: tail(query.get("tail").unwrap_or("")).and_then(|lines| u64::try_from(lines).ok()),
-        since: parse_bound(query.get("since").unwrap_or(""), Timestamp::now())?,
-        until: parse_bound(query.get("until").unwrap_or(""), Timestamp::now())?,
-    };
-    if !options.stdout && !options.stderr {
-        return Err(ApiError::bad_request("Bad parameters: you must choose at least one stream"));
-    }
+    let options = options(call)?;
     Ok((options, LineFormat { tty, timestamps: query.flag("timestamps"), details: query.flag("details") }))
 }
 

@@ -302,7 +302,7 @@ impl Node {
 
     /// Returns a container's complete log.
     pub async fn log(&self, id: &str) -> String {
-        let options = LogOptions { stdout: true, stderr: true, ..LogOptions::default() };
+        let options = LogOptions::default();
         let mut lines = self.engine.processes.logs(id, options).await.expect("logs");
         let mut text = String::new();
         while let Some(line) = lines.next().await {

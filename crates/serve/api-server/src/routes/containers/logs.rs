@@ -51,7 +51,8 @@ pub(super) async fn logs(daemon: Shared, PinnedId(id): PinnedId, call: RequestCo
 /// The maximum number of log lines per response chunk.
 const MAX_LINES_PER_CHUNK: usize = 256;
 
-fn options(call: &RequestContext) -> Result<LogOptions, ApiError> {
+/// Parses the parameters that select the lines of a container's, task's or service's log.
+pub(crate) fn options(call: &RequestContext) -> Result<LogOptions, ApiError> {
     let query = &call.query;
     let options = LogOptions {
         stdout: query.flag("stdout"),
@@ -70,7 +71,7 @@ fn options(call: &RequestContext) -> Result<LogOptions, ApiError> {
 
 /// Parses the `tail` parameter as a line count. Returns `None`, meaning all lines, if the value is not a
 /// non-negative number (for example `all` or an empty string).
-pub(crate) fn tail(text: &str) -> Option<usize> {
+fn tail(text: &str) -> Option<usize> {
     text.parse().ok()
 }
 
