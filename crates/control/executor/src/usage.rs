@@ -28,7 +28,7 @@ async fn used(engine: &Engine, view: &ContainerView, task: TaskId) -> Option<Tas
     let stats = engine.containers.stats(view.id.as_str()).await.ok()?;
     Some(TaskUsage {
         task,
-        processor: Duration::from_nanos(stats.cpu.total).as_secs_f64(),
+        processor: Duration::from_nanos(stats.cpu.usage).as_secs_f64(),
         memory: stats.memory.in_use(),
         connections: tcp_sockets::inbound_connections(view.state.pid),
         traffic: tcp_sockets::traffic(view.state.pid),

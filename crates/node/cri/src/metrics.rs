@@ -7,7 +7,7 @@ use crate::container::nanoseconds;
 use crate::pod::Pod;
 use crate::runtime::Runtime;
 use crate::{spec, stats};
-use gantry_engine::{InterfaceStats, Stats};
+use gantry_engine::{NetworkStats, Stats};
 use gantry_model::id::ContainerId;
 use jiff::Timestamp;
 
@@ -18,12 +18,12 @@ const SECOND: u64 = 1_000_000_000;
 const LABELS: [&str; 6] = ["container", "id", "image", "name", "namespace", "pod"];
 
 const OF_CGROUP: &[Series<Stats>] = &[
-    ("cpu_usage_seconds_total", "CPU time used", |it| it.cpu.total / SECOND),
+    ("cpu_usage_seconds_total", "CPU time used", |it| it.cpu.usage / SECOND),
     ("cpu_user_seconds_total", "CPU time used in user mode", |it| it.cpu.user / SECOND),
     ("cpu_system_seconds_total", "CPU time used in the kernel", |it| it.cpu.system / SECOND),
     ("cpu_cfs_periods_total", "Periods of the CPU quota", |it| it.cpu.periods),
     ("cpu_cfs_throttled_periods_total", "Periods in which the quota ran out", |it| it.cpu.throttled_periods),
-    ("cpu_cfs_throttled_seconds_total", "Time spent throttled", |it| it.cpu.throttled_time / SECOND),
+    ("cpu_cfs_throttled_seconds_total", "Time spent throttled", |it| it.cpu.throttled / SECOND),
     ("memory_usage_bytes", "Memory in use, with all caches", |it| it.memory.usage),
     ("memory_working_set_bytes", "Memory in use, without inactive caches", |it| it.memory.in_use()),
     ("memory_rss", "Anonymous memory in bytes", |it| stats::counter(it, "total_rss", "anon").unwrap_or(0)),
@@ -37,7 +37,7 @@ const OF_CGROUP: &[Series<Stats>] = &[
     ("threads", "Number of threads", |it| it.pids),
 ];
 
-const OF_INTERFACE: &[Series<InterfaceStats>] = &[
+const OF_INTERFACE: &[Series<NetworkStats>] = &[
     ("network_receive_bytes_total", "Bytes received", |it| it.rx_bytes),
     ("network_receive_packets_total", "Packets received", |it| it.rx_packets),
     ("network_receive_errors_total", "Errors while receiving", |it| it.rx_errors),

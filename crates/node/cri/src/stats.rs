@@ -12,12 +12,12 @@ fn some(value: u64) -> Option<Unsigned> {
 }
 
 pub fn cpu(stats: &Stats) -> api::CpuUsage {
-    api::CpuUsage { timestamp: nanoseconds(stats.read), total_nanoseconds: some(stats.cpu.total) }
+    api::CpuUsage { timestamp: nanoseconds(stats.read), total_nanoseconds: some(stats.cpu.usage) }
 }
 
 /// Returns an entry of `memory.stat`, given its names on cgroup v1 and v2.
 pub fn counter(stats: &Stats, v1: &str, v2: &str) -> Option<u64> {
-    stats.memory.counters.get(v1).or(stats.memory.counters.get(v2)).copied()
+    stats.memory.detail.get(v1).or(stats.memory.detail.get(v2)).copied()
 }
 
 /// `is_limited` says whether the cgroup has a memory limit.

@@ -98,7 +98,7 @@ pub use request::is_own_label;
 pub use request::*;
 pub use sandboxes::{ClusterAttachment, NetworkSource, Sandboxes};
 pub use spec::default_security::{has_default_paths, is_default_capability};
-pub use stats::{InterfaceStats, Stats};
+pub use stats::{NetworkStats, Stats};
 pub use teams::TeamPolicy;
 pub use view::*;
 pub use volumes::{

@@ -1,6 +1,7 @@
 //! Statistics of a running container, from its cgroups and its network namespace.
 
-pub use gantry_linux::cgroup::BlockStats;
+pub use gantry_linux::cgroup::{BlockStats, CpuStats, MemoryStats};
+pub use gantry_model::network::NetworkStats;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
@@ -11,7 +12,11 @@ pub struct Stats {
     pub read: Timestamp,
     /// CPU usage and throttling.
     pub cpu: CpuStats,
-    /// Memory usage and limit.
+    /// CPU time of the whole host since boot, in nanoseconds.
+    pub host_cpu: u64,
+    /// Number of online host CPUs.
+    pub online_cpus: u32,
+    /// Memory usage. The limit is at most the host's memory.
     pub memory: MemoryStats,
     /// Number of processes.
     pub pids: u64,
@@ -20,79 +25,11 @@ pub struct Stats {
     /// Block I/O counters per device.
     pub blkio: Vec<BlockStats>,
     /// Network interfaces by name.
-    pub networks: BTreeMap<String, InterfaceStats>,
-}
-
-/// CPU usage. All times are in nanoseconds.
-#[derive(Debug, Clone, Default)]
-pub struct CpuStats {
-    /// Total CPU time of the container.
-    pub total: u64,
-    /// CPU time spent in user mode.
-    pub user: u64,
-    /// CPU time spent in kernel mode.
-    pub system: u64,
-    /// CPU time of the whole host since boot.
-    pub host: u64,
-    /// Number of online host CPUs.
-    pub online: u32,
-    /// CPU time for each CPU (cgroup v1 only).
-    pub per_cpu: Vec<u64>,
-    /// Number of enforcement periods.
-    pub periods: u64,
-    /// Number of periods in which the container was throttled.
-    pub throttled_periods: u64,
-    /// Total time spent throttled.
-    pub throttled_time: u64,
-}
-
-/// Memory usage in bytes.
-#[derive(Debug, Clone, Default)]
-pub struct MemoryStats {
-    /// Current usage.
-    pub usage: u64,
-    /// Peak usage (cgroup v1 only).
-    pub max_usage: u64,
-    /// Memory limit, or total host memory if unlimited.
-    pub limit: u64,
-    /// Number of times the limit was hit.
-    pub failures: u64,
-    /// Raw memory counters from the cgroup.
-    pub counters: BTreeMap<String, u64>,
-}
-
-impl MemoryStats {
-    /// Returns the usage excluding inactive page cache, as shown by `docker stats`.
-    pub fn in_use(&self) -> u64 {
-        let counter = |name: &str| self.counters.get(name).copied();
-        let idle = counter("total_inactive_file").or(counter("inactive_file")).unwrap_or_default();
-        self.usage.saturating_sub(idle)
-    }
-}
-
-/// Counters of one network interface.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct InterfaceStats {
-    /// Bytes received.
-    pub rx_bytes: u64,
-    /// Packets received.
-    pub rx_packets: u64,
-    /// Receive errors.
-    pub rx_errors: u64,
-    /// Received packets that were dropped.
-    pub rx_dropped: u64,
-    /// Bytes sent.
-    pub tx_bytes: u64,
-    /// Packets sent.
-    pub tx_packets: u64,
-    /// Send errors.
-    pub tx_errors: u64,
-    /// Outgoing packets that were dropped.
-    pub tx_dropped: u64,
+    pub networks: BTreeMap<String, NetworkStats>,
 }
 
 /// Parses the interface counters in `/proc/PID/net/dev`, excluding loopback.
-pub(crate) fn interfaces(text: &str) -> BTreeMap<String, InterfaceStats> {
+pub(crate) fn interfaces(text: &str) -> BTreeMap<String, NetworkStats> {
     let mut found = BTreeMap::new();
     for line in text.lines().skip(2) {
         let Some((name, numbers)) = line.split_once(':') else { continue };
@@ -100,7 +37,7 @@ pub(crate) fn interfaces(text: &str) -> BTreeMap<String, InterfaceStats> {
         if name.trim() == "lo" || n.len() < 12 {
             continue;
         }
-        let stats = InterfaceStats {
+        let stats = NetworkStats {
             rx_bytes: n[0],
             rx_packets: n[1],
             rx_errors: n[2],

@@ -69,11 +69,11 @@ struct Reading {
 impl From<&Stats> for Reading {
     fn from(stats: &Stats) -> Reading {
         let network =
-            |read: fn(&gantry_engine::stats::InterfaceStats) -> u64| stats.networks.values().map(read).sum();
+            |read: fn(&gantry_engine::stats::NetworkStats) -> u64| stats.networks.values().map(read).sum();
         let disk = |read: fn(&gantry_engine::stats::BlockStats) -> u64| stats.blkio.iter().map(read).sum();
         Reading {
             totals: [
-                stats.cpu.total,
+                stats.cpu.usage,
                 network(|all| all.rx_bytes),
                 network(|all| all.tx_bytes),
                 disk(|all| all.read_bytes),

@@ -1,5 +1,6 @@
 //! Container statistics, streamed as one JSON object per second.
 
+pub use gantry_model::network::NetworkStats;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -150,26 +151,4 @@ pub struct MemoryStats {
     /// Limit in bytes, or the host's total memory if there is no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
-}
-
-/// Statistics for one network interface.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct NetworkStats {
-    /// Bytes received.
-    pub rx_bytes: u64,
-    /// Packets received.
-    pub rx_packets: u64,
-    /// Receive errors.
-    pub rx_errors: u64,
-    /// Inbound packets dropped.
-    pub rx_dropped: u64,
-    /// Bytes sent.
-    pub tx_bytes: u64,
-    /// Packets sent.
-    pub tx_packets: u64,
-    /// Transmit errors.
-    pub tx_errors: u64,
-    /// Outbound packets dropped.
-    pub tx_dropped: u64,
 }

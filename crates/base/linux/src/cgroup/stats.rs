@@ -78,6 +78,15 @@ pub struct MemoryStats {
     pub v2: bool,
 }
 
+impl MemoryStats {
+    /// Returns the usage excluding inactive page cache, as shown by `docker stats`.
+    pub fn in_use(&self) -> u64 {
+        let counter = |name: &str| self.detail.get(name).copied();
+        let idle = counter("total_inactive_file").or(counter("inactive_file")).unwrap_or_default();
+        self.usage.saturating_sub(idle)
+    }
+}
+
 /// Statistics from the `pids` controller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PidsStats {

@@ -6,7 +6,7 @@ use crate::context::blocking;
 use crate::devices;
 use crate::error::{Conflict, Error, Result, rejected};
 use crate::request::{Change, CommitRequest, ProcessList, ResultStream};
-use crate::stats::{self, CpuStats, MemoryStats, Stats};
+use crate::stats::{self, MemoryStats, Stats};
 use crate::view::OomKills;
 use gantry_dockerfile::apply_changes;
 use gantry_images::create::{LayerSource, NewImage, NewLayer};
@@ -223,31 +223,16 @@ pub(super) fn read_stats(path: &str, pid: i32) -> Result<Stats> {
     let used = devices::cgroup(path)?.stats();
     let online = std::thread::available_parallelism().map_or(1, usize::from);
     let proc_stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let host = stats::host_cpu(&proc_stat, rustix::param::clock_ticks_per_second());
     let interfaces = std::fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default();
-    let memory = used.memory;
     let all_memory = ps::host_memory();
+    // The kernel's files show "no limit" as a very large number.
+    let limit = if used.memory.limit == 0 { all_memory } else { used.memory.limit.min(all_memory) };
     Ok(Stats {
         read: Timestamp::now(),
-        cpu: CpuStats {
-            total: used.cpu.usage,
-            user: used.cpu.user,
-            system: used.cpu.system,
-            host,
-            online: u32::try_from(online).unwrap_or(u32::MAX),
-            per_cpu: used.cpu.per_cpu,
-            periods: used.cpu.periods,
-            throttled_periods: used.cpu.throttled_periods,
-            throttled_time: used.cpu.throttled,
-        },
-        memory: MemoryStats {
-            usage: memory.usage,
-            max_usage: memory.max_usage,
-            // The kernel's files show "no limit" as a very large number.
-            limit: if memory.limit == 0 { all_memory } else { memory.limit.min(all_memory) },
-            failures: memory.failures,
-            counters: memory.detail,
-        },
+        cpu: used.cpu,
+        host_cpu: stats::host_cpu(&proc_stat, rustix::param::clock_ticks_per_second()),
+        online_cpus: u32::try_from(online).unwrap_or(u32::MAX),
+        memory: MemoryStats { limit, ..used.memory },
         pids: used.pids.current,
         pids_limit: used.pids.limit,
         blkio: used.block,

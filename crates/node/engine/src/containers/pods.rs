@@ -121,7 +121,7 @@ impl Containers {
             return;
         };
         let number = |pointer: &str| event.pointer(pointer).and_then(|it| it.as_u64()).unwrap_or(0);
-        stats.cpu.total = number("/data/cpu/usage/total");
+        stats.cpu.usage = number("/data/cpu/usage/total");
         stats.memory.usage = number("/data/memory/usage/usage");
         stats.pids = number("/data/pids/current");
     }

@@ -379,7 +379,7 @@ fn limits_are_set_updated_and_measured() {
         let id = node.run("mm", command(&["sleep", "1000"]), host).await;
         let stats = node.engine.containers.stats(&id).await.unwrap();
         assert_eq!((stats.memory.limit, stats.pids_limit), (64 << 20, Some(20)));
-        assert!(stats.pids >= 1 && stats.cpu.total > 0 && stats.cpu.host > stats.cpu.total);
+        assert!(stats.pids >= 1 && stats.cpu.usage > 0 && stats.host_cpu > stats.cpu.usage);
         let mut update = UpdateRequest::default();
         (update.resources.memory, update.resources.memory_swap) = (32 << 20, 64 << 20);
         node.engine.containers.update(&id, update).await.unwrap();

@@ -66,11 +66,11 @@ fn usage(all: &[ContainerUsage]) -> Vec<Metric> {
     let seconds = |nanoseconds: u64| number(nanoseconds) / 1e9;
     let working = |used: &ContainerUsage| number(used.stats.memory.in_use());
     vec![
-        each(Metric::new(catalog::CONTAINER_CPU_USAGE_SECONDS), all, |used| seconds(used.stats.cpu.total)),
+        each(Metric::new(catalog::CONTAINER_CPU_USAGE_SECONDS), all, |used| seconds(used.stats.cpu.usage)),
         each(Metric::new(catalog::CONTAINER_CPU_USER_SECONDS), all, |used| seconds(used.stats.cpu.user)),
         each(Metric::new(catalog::CONTAINER_CPU_SYSTEM_SECONDS), all, |used| seconds(used.stats.cpu.system)),
         each(Metric::new(catalog::CONTAINER_CPU_CFS_THROTTLED_SECONDS), all, |used| {
-            seconds(used.stats.cpu.throttled_time)
+            seconds(used.stats.cpu.throttled)
         }),
         each(Metric::new(catalog::CONTAINER_MEMORY_USAGE_BYTES), all, |used| number(used.stats.memory.usage)),
         each(Metric::new(catalog::CONTAINER_MEMORY_WORKING_SET_BYTES), all, working),
@@ -82,7 +82,7 @@ fn usage(all: &[ContainerUsage]) -> Vec<Metric> {
 }
 
 fn traffic(all: &[ContainerUsage]) -> Vec<Metric> {
-    type InterfaceCounter = fn(&gantry_engine::stats::InterfaceStats) -> u64;
+    type InterfaceCounter = fn(&gantry_engine::stats::NetworkStats) -> u64;
     let networks: [(catalog::Descriptor, InterfaceCounter); 8] = [
         (catalog::CONTAINER_NETWORK_RECEIVE_BYTES, |all| all.rx_bytes),
         (catalog::CONTAINER_NETWORK_RECEIVE_PACKETS, |all| all.rx_packets),

@@ -4,8 +4,7 @@ use crate::daemon::Shared;
 use futures_util::StreamExt;
 use gantry_api::container::TopResponse;
 use gantry_api::stats::{
-    BlkioEntry, BlkioStats, CpuStats, CpuUsage, MemoryStats, NetworkStats, PidsStats, StatsResponse,
-    ThrottlingData,
+    BlkioEntry, BlkioStats, CpuStats, CpuUsage, MemoryStats, PidsStats, StatsResponse, ThrottlingData,
 };
 use gantry_auth::PinnedId;
 use gantry_engine::{ContainerView, Stats, stats as engine_stats};
@@ -56,10 +55,10 @@ fn response(container: &ContainerView, now: &Stats, before: Option<&Stats>) -> S
         preread: time(before),
         pids_stats: PidsStats { current: Some(now.pids), limit: now.pids_limit },
         blkio_stats: blkio(&now.blkio),
-        cpu_stats: cpu(&now.cpu),
-        precpu_stats: before.map(|before| cpu(&before.cpu)).unwrap_or_default(),
+        cpu_stats: cpu(now),
+        precpu_stats: before.map(cpu).unwrap_or_default(),
         memory_stats: memory(&now.memory),
-        networks: now.networks.iter().map(|(name, stats)| (name.clone(), network(stats))).collect(),
+        networks: now.networks.clone(),
         gantry_class: container.spec.class.as_ref().map(|class| qos_usage(class, now, before.unwrap_or(now))),
         ..StatsResponse::default()
     }
@@ -87,25 +86,25 @@ fn qos_usage(class: &QosClass, now: &Stats, before: &Stats) -> QosClassUsage {
         outward: 8 * rate(&|stats| stats.networks.values().map(|link| link.tx_bytes).sum()),
         disk_rate: of_disks([|disk| disk.read_bytes, |disk| disk.write_bytes]),
         disk_iops: of_disks([|disk| disk.reads, |disk| disk.writes]),
-        cpus: rate(&|stats| stats.cpu.total) as f64 / 1e9,
+        cpus: rate(&|stats| stats.cpu.usage) as f64 / 1e9,
         memory: now.memory.in_use(),
     }
 }
 
-fn cpu(cpu: &engine_stats::CpuStats) -> CpuStats {
+fn cpu(Stats { cpu, host_cpu, online_cpus, .. }: &Stats) -> CpuStats {
     CpuStats {
         cpu_usage: CpuUsage {
-            total_usage: cpu.total,
+            total_usage: cpu.usage,
             percpu_usage: cpu.per_cpu.clone(),
             usage_in_kernelmode: cpu.system,
             usage_in_usermode: cpu.user,
         },
-        system_cpu_usage: Some(cpu.host),
-        online_cpus: Some(cpu.online),
+        system_cpu_usage: Some(*host_cpu),
+        online_cpus: Some(*online_cpus),
         throttling_data: ThrottlingData {
             periods: cpu.periods,
             throttled_periods: cpu.throttled_periods,
-            throttled_time: cpu.throttled_time,
+            throttled_time: cpu.throttled,
         },
     }
 }
@@ -115,7 +114,7 @@ fn memory(memory: &engine_stats::MemoryStats) -> MemoryStats {
     MemoryStats {
         usage: Some(memory.usage),
         max_usage: some(memory.max_usage),
-        stats: memory.counters.clone(),
+        stats: memory.detail.clone(),
         failcnt: some(memory.failures),
         limit: Some(memory.limit),
     }
@@ -139,18 +138,5 @@ fn blkio(entries: &[engine_stats::BlockStats]) -> BlkioStats {
         io_service_bytes_recursive: list(|entry| (entry.read_bytes, entry.write_bytes)),
         io_serviced_recursive: list(|entry| (entry.reads, entry.writes)),
         ..BlkioStats::default()
-    }
-}
-
-fn network(stats: &engine_stats::InterfaceStats) -> NetworkStats {
-    NetworkStats {
-        rx_bytes: stats.rx_bytes,
-        rx_packets: stats.rx_packets,
-        rx_errors: stats.rx_errors,
-        rx_dropped: stats.rx_dropped,
-        tx_bytes: stats.tx_bytes,
-        tx_packets: stats.tx_packets,
-        tx_errors: stats.tx_errors,
-        tx_dropped: stats.tx_dropped,
     }
 }
