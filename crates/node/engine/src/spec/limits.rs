@@ -137,12 +137,6 @@ pub(crate) fn check(r: &Resources, available: &HostResources) -> Result<()> {
     if r.cpu_quota > 0 && r.cpu_quota < 1_000 {
         return Err(parameter("CPU cfs quota can not be less than 1ms (i.e. 1000)"));
     }
-    if r.cpu_shares < 0 {
-        return Err(parameter(format!(
-            "invalid CPU shares ({}): value must be a positive integer",
-            r.cpu_shares
-        )));
-    }
     if (r.cpu_realtime_period != 0 || r.cpu_realtime_runtime != 0) && !available.realtime {
         return Err(parameter("kernel does not support CPU real-time scheduler"));
     }
