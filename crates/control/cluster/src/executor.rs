@@ -313,7 +313,8 @@ pub trait TaskController: Send + Sync {
     /// Looks for a container left by a previous daemon run. Must not have side effects.
     async fn adopt(&self) -> Adopted;
 
-    /// Pulls the image and creates the container without starting it. An error marks the task as rejected.
+    /// Pulls the image and creates the container, unless it exists, and assigns its volumes' IDs. An error
+    /// marks the task as rejected.
     async fn prepare(&self) -> Result<(), TaskError>;
 
     /// Starts the container and waits until it is running and has passed its health check, if any.

@@ -63,7 +63,7 @@ pub(crate) struct Controller {
     /// Whether this container was stopped because it shared another container's namespace and that other
     /// container exited.
     is_abandoned: AtomicBool,
-    /// Whether this controller created the container and assigned its volume IDs.
+    /// Whether this controller has assigned the volume IDs.
     is_prepared: AtomicBool,
     /// The bind mount sources that were found to be directories on a local disk.
     local_paths: Mutex<Vec<String>>,
@@ -445,7 +445,6 @@ impl Controller {
     /// Prepares images, networks and volumes, and creates the container.
     async fn make(&self) -> Result<(), TaskError> {
         let spec = self.spec().ok_or_else(|| Failure::NoSpec(self.context.task.id.clone()))?;
-        self.check_volumes().await?;
         crate::preflight::check_volume_owners(&self.engine, &spec.mounts)?;
         let inherited = self.inherited();
         if inherited.is_none() {
@@ -475,9 +474,6 @@ impl Controller {
             Some(old) => step("reconfigure container", &[], self.take_over(old, request)).await?,
             None => step("create container", &[], self.create(spec, request)).await?,
         }
-        // Assign IDs now so that they are reported with the `Ready` state. Starting can take minutes.
-        self.identify_volumes(&self.needed()?).await?;
-        self.is_prepared.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -485,7 +481,7 @@ impl Controller {
     async fn begin(&self) -> Result<(), TaskError> {
         let view = self.needed()?;
         if !self.is_prepared.load(Ordering::Relaxed) {
-            // The agent skips `prepare` for containers created by a previous daemon.
+            // The agent skips `prepare` for containers that a previous daemon started.
             self.identify_volumes(&view).await?;
         }
         let task = &self.context.task;
@@ -589,15 +585,6 @@ fn external_cause(view: &ContainerView) -> Option<Failure> {
 impl TaskController for Controller {
     async fn adopt(&self) -> Adopted {
         let view = self.view();
-        // The previous daemon may have died before it assigned the volumes' IDs. They must exist when the
-        // task is reported as ready, because a restore skips volumes without one. `prepare` reports a
-        // failure.
-        if let Some(view) = view.as_ref().filter(|view| view.state.status == ContainerStatus::Created)
-            && self.check_volumes().await.is_ok()
-            && self.identify_volumes(view).await.is_err()
-        {
-            return Adopted::Nothing;
-        }
         match view.as_ref().map(|view| view.state.status) {
             _ if view.as_ref().is_some_and(|view| self.stays_stopped(view)) => Adopted::Running,
             None | Some(ContainerStatus::Removing | ContainerStatus::Dead) => Adopted::Nothing,
@@ -610,10 +597,17 @@ impl TaskController for Controller {
     }
 
     async fn prepare(&self) -> Result<(), TaskError> {
-        match self.view() {
-            Some(view) => self.identify_volumes(&view).await,
-            None => self.step("prepare", self.make()).await,
-        }
+        let prepare = async {
+            self.check_volumes().await?;
+            if self.view().is_none() {
+                self.make().await?;
+            }
+            // The IDs are reported with the `Ready` state, in which a restore may hold the task.
+            self.identify_volumes(&self.needed()?).await
+        };
+        self.step("prepare", prepare).await?;
+        self.is_prepared.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn start(&self) -> Result<(), TaskError> {

@@ -226,6 +226,9 @@ impl Driver {
                 self.unless_stopped(stopped).await;
             }
             self.report(id, TaskState::Preparing, "preparing").await;
+        }
+        // The previous daemon may have died after it created the container, but before `prepare` finished.
+        if matches!(found, Adopted::Nothing | Adopted::Created) {
             let controller = Arc::clone(&self.controller);
             match self.unless_stopped(controller.prepare()).await {
                 None => return RunOutcome::StopRequested,
@@ -475,18 +478,21 @@ mod tests {
     struct Stoppable {
         /// Exit status of the process, or `None` to run until stopped.
         exit: Option<TaskExit>,
-        /// Whether the container has yet to be created.
-        is_new: bool,
+        /// What a previous daemon left, if not a running container.
+        found: Option<Adopted>,
+        /// The volumes, which have IDs once the task is prepared.
         volumes: Vec<TaskVolume>,
+        is_prepared: Mutex<bool>,
         stops: Mutex<Vec<Instant>>,
     }
 
     #[async_trait]
     impl TaskController for Stoppable {
         async fn adopt(&self) -> Adopted {
-            if self.is_new { Adopted::Nothing } else { Adopted::Running }
+            self.found.unwrap_or(Adopted::Running)
         }
         async fn prepare(&self) -> Result<(), TaskError> {
+            *self.is_prepared.lock() = true;
             Ok(())
         }
         async fn start(&self) -> Result<(), TaskError> {
@@ -506,7 +512,8 @@ mod tests {
             Ok(())
         }
         async fn container(&self) -> Option<TaskContainerStatus> {
-            Some(TaskContainerStatus { volumes: self.volumes.clone(), ..TaskContainerStatus::default() })
+            let volumes = if *self.is_prepared.lock() { self.volumes.clone() } else { Vec::new() };
+            Some(TaskContainerStatus { volumes, ..TaskContainerStatus::default() })
         }
     }
 
@@ -566,7 +573,7 @@ mod tests {
         let old = Arc::new(Stoppable::default());
         let runner = start(1, old.clone()).await;
         runner.want(Goal::Stop, 1);
-        start(2, Arc::new(Stoppable { is_new: true, ..Stoppable::default() })).await;
+        start(2, Arc::new(Stoppable { found: Some(Adopted::Nothing), ..Stoppable::default() })).await;
         assert!(!old.stops.lock().is_empty());
     }
 
@@ -574,7 +581,8 @@ mod tests {
     async fn a_task_starts_only_when_the_managers_know_its_volumes() {
         let volumes = vec![TaskVolume { name: "data".into(), id: "1".into(), ..TaskVolume::default() }];
         let start = |assigned: Vec<TaskVolume>| {
-            let controller = Stoppable { is_new: true, volumes: volumes.clone(), ..Stoppable::default() };
+            let controller =
+                Stoppable { found: Some(Adopted::Nothing), volumes: volumes.clone(), ..Stoppable::default() };
             run(Task { volumes: assigned, ..Task::default() }, Arc::new(controller), watch::channel(0).1)
         };
         // On a single-threaded runtime, the runner advances until it blocks before the reports are taken.
@@ -586,6 +594,16 @@ mod tests {
         assert_eq!(sent[0].1.state, TaskState::Ready);
         reports.confirm(&sent);
         assert_eq!(reports.take().await[0].1.state, TaskState::Running);
+    }
+
+    #[tokio::test]
+    async fn an_adopted_container_is_ready_only_when_its_volumes_have_ids() {
+        let volumes = vec![TaskVolume { name: "data".into(), id: "1".into(), ..TaskVolume::default() }];
+        let controller =
+            Stoppable { found: Some(Adopted::Created), volumes: volumes.clone(), ..Stoppable::default() };
+        let (_runner, reports) = run(Task::default(), Arc::new(controller), watch::channel(0).1);
+        let status = reports.take().await.remove(0).1;
+        assert_eq!((status.state, status.container_status.unwrap().volumes), (TaskState::Ready, volumes));
     }
 
     /// Returns how long a task keeps running after a stop request that takes `known` to reach all nodes.
