@@ -19,6 +19,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("empty volumes pause backups, and a drill expires none", origins),
     full("damage and a backup that has shrunk raise alerts", checks),
     full("a restore that cannot succeed stops nothing", bad_input),
+    full("a restore does not skip a volume that has lost its ID", lost_id),
     full("a power cut during a restore of volumes leaves the old data or the new", power_cuts),
     full("a failed dump raises an alert and leaves no backup", dumps),
     full("backups follow their schedule and retention", schedule),
@@ -94,6 +95,19 @@ fn volumes(fixture: &Fixture) {
     let password = std::fs::read_to_string(fixture.nodes.path("password")).expect("the password");
     let shown = gantry.ok("resource inspect backup-config default") + &fixture.nodes.daemon_log(1);
     assert!(!shown.contains(password.trim()));
+}
+
+fn lost_id(fixture: &Fixture) {
+    let (db, gantry) = (Members::new(&fixture.nodes, "app_db"), fixture.gantry());
+    let _destination = Destination::new(fixture);
+    fixture
+        .up(&FILE.replace("data:/data", "data:/data, logs:/logs").replace("data: {}", "data: {}, logs: {}"));
+    gantry.ok("backup create app_db");
+    let (container, logs) = (db.container(1), gantry.ok("volume inspect -f {{.Mountpoint}} app_logs-1"));
+    fixture.nodes.sh(1, &format!("rm {}/../id", logs.trim()));
+    let failure = gantry.fails("backup restore --force app_db").err;
+    assert!(failure.contains("the backup has data for /logs"), "{failure}");
+    assert_eq!(db.container(1), container);
 }
 
 fn plain(fixture: &Fixture) {

@@ -68,6 +68,11 @@ enum StepError {
     NoBackup { id: String, subject: String, url: String },
     #[error("the backup has no data for {0}. Choose another backup, or remove that mount for the restore")]
     NoVolumeInBackup(String),
+    #[error(
+        "the backup has data for {0}, but the volume there is not the replica's own, or has lost its ID. Mount \
+         a local volume there, or remove that mount for the restore"
+    )]
+    SkippedVolume(String),
     #[error("the command exited with code {code}{}{output}", if output.is_empty() { "" } else { ": " })]
     Exit { code: i32, output: String },
     #[error("failed to copy {path}: {message}")]
@@ -540,6 +545,17 @@ impl OperationController {
             };
             snapshot.volumes().map(|(name, _)| name).find(is_its)
         };
+        let is_skipped = |own: &MountPoint| {
+            let is_staged = mounts.iter().any(|it| it.name == own.name || it.destination == own.destination);
+            snapshot.hostname != FILES
+                && own.r#type == "volume"
+                && own.rw
+                && name_of(own).is_some()
+                && !is_staged
+        };
+        if let Some(mount) = self.container().into_iter().flat_map(|it| it.mounts).find(is_skipped) {
+            return Err(StepError::SkippedVolume(mount.destination));
+        }
         let added = Vec::from_iter(mounts.iter().filter(|mount| name_of(mount).is_none()).cloned());
         // Otherwise a mount point has changed, or the backup is of something else.
         let is_used = snapshot.hostname == FILES || mounts.len() - added.len() == snapshot.volumes().count();
