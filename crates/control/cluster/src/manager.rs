@@ -48,6 +48,7 @@ use gantry_planner::history::AlertReport;
 use reports::Reports;
 use sessions::Sessions;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -58,6 +59,8 @@ use tonic::transport::Channel;
 
 /// Timeout for a follower to apply a write that the leader acknowledged.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a forwarded request waits for a leader that keeps its leadership.
+const SLOW_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the leader waits for a reconnecting agent.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of alerts of one node that the history and the channels get.
@@ -301,12 +304,26 @@ impl Manager {
             known.map_or_else(|| self.control_of(&leader), |(_, it)| Ok(it)).map_err(ForwardError::Final)?;
         if is_read {
             // Concurrent reads must not each begin a handshake.
-            *self.read_client.lock() = Some((leader, client.clone()));
+            *self.read_client.lock() = Some((leader.clone(), client.clone()));
         }
         let data = serde_json::to_vec(request)
             .map_err(|e| ForwardError::Final(Error::from_cause("forward the request", &e)))?;
         let limit = request.timeout(self.timing.write_timeout);
-        let answer = tokio::time::timeout(limit, client.execute(proto::Payload { data })).await;
+        let (mut call, begun) = (pin!(client.execute(proto::Payload { data })), Instant::now());
+        // A leader that this manager still hears from is only slow. Giving up would leave a write's outcome
+        // unknown, and a read's retry would add a TLS handshake to the leader's load.
+        let answer = loop {
+            match tokio::time::timeout(limit, &mut call).await {
+                Err(_) if self.store.leader().as_ref() == Some(&leader) => {
+                    if begun.elapsed() >= SLOW_LEADER_TIMEOUT {
+                        break Ok(Err(Status::deadline_exceeded(format!(
+                            "timeout after {SLOW_LEADER_TIMEOUT:?}"
+                        ))));
+                    }
+                }
+                answer => break answer,
+            }
+        };
         if is_read && !matches!(answer, Ok(Ok(_))) {
             *self.read_client.lock() = None;
         }
