@@ -37,7 +37,7 @@ pub fn lift(cgroup: &Cgroup) -> Result<()> {
 }
 
 fn set(cgroup: &Cgroup, bytes: u64, operations: u64) -> Result<()> {
-    let mut outcome = Ok(());
+    let mut failures = Vec::new();
     // A loop device keeps its limits while it is detached, and they apply again to its next file.
     for (major, minor) in block_devices().map_err(failed(LIST))? {
         let rates = |rate| vec![Rate { major, minor, rate }];
@@ -48,13 +48,13 @@ fn set(cgroup: &Cgroup, bytes: u64, operations: u64) -> Result<()> {
             write_operations: rates(operations),
             ..BlockLimits::default()
         };
-        match cgroup.apply(&Limits { block, ..Limits::default() }) {
-            // Ignore errors for disks that are empty, or were removed in the meantime.
-            Err(error) if disks().map_err(failed(LIST))?.contains(&(major, minor)) => {
-                outcome = outcome.and(Err(failed(format!("throttle disk {major}:{minor}"))(error)));
-            }
-            _ => {}
-        }
+        let applied = cgroup.apply(&Limits { block, ..Limits::default() });
+        failures.extend(applied.err().map(|error| ((major, minor), error)));
     }
-    outcome
+    // Ignore errors for disks that are empty, or were removed in the meantime.
+    let disks = disks().map_err(failed(LIST))?;
+    match failures.into_iter().find(|(device, _)| disks.contains(device)) {
+        Some(((major, minor), error)) => Err(failed(format!("throttle disk {major}:{minor}"))(error)),
+        None => Ok(()),
+    }
 }
