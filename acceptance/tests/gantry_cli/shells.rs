@@ -90,6 +90,17 @@ fn completions_load_in_bash_zsh_and_fish(nodes: &Nodes) {
             "{line}"
         );
     }
+    // The text before the cursor, the word that Bash completes, and the text after the cursor.
+    for (before, word, after, expected) in [
+        ("--node=node2", "node2", "", nodes.hostname(2).as_str()),
+        ("compose logs w", "w", " -p shop", "web"),
+    ] {
+        let bash = format!(
+            "source <(gantry completion bash); COMP_LINE='gantry {before}'; COMP_POINT=${{#COMP_LINE}}; \
+             COMP_LINE+='{after}'; _gantry gantry {word}; echo $COMPREPLY"
+        );
+        assert_eq!(run("bash", &["--norc"], &bash), [expected], "{before}{after}");
+    }
 }
 
 fn version_and_json_answer(nodes: &Nodes) {

@@ -22,10 +22,12 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Bash splits words at `=`, `:` and `@`, so clap's script would misread `-H ssh://me@host` and `--node=a`.
 const BASH_WRAPPER: &str = r#"_NAME() {
-    local line=${COMP_LINE:0:COMP_POINT} COMP_WORDS
+    local line=${COMP_LINE:0:COMP_POINT} COMP_WORDS rest
     line=${line%"$2"}
     IFS=' ' read -a COMP_WORDS <<< "${line%=}"
-    COMP_CWORD=${#COMP_WORDS[@]} && COMP_WORDS+=("$2") && _clap_complete_NAME "$@"
+    IFS=' ' read -a rest <<< "${COMP_LINE:COMP_POINT}"
+    compopt -o nosort 2> /dev/null
+    COMP_CWORD=${#COMP_WORDS[@]} && COMP_WORDS+=("$2" "${rest[@]}") && _clap_complete_NAME "$@"
 }
 complete -o nospace -o bashdefault -F _NAME NAME"#;
 
