@@ -4,7 +4,6 @@ use super::contents::{self, given};
 use super::tree::Tree;
 use super::{Source, date};
 use crate::arch::{Arch, HOST};
-
 use crate::{Outcome, printed, run};
 use std::path::Path;
 use std::process::Command;

@@ -4,7 +4,6 @@ use super::Source;
 use super::contents::{self, given};
 use super::tree::Tree;
 use crate::{Outcome, printed};
-
 use std::process::Command;
 
 /// These keep rpmbuild from changing the executables, and make the package reproducible.
