@@ -8,7 +8,7 @@ pub fn metrics() -> String {
     let mut page = "# Metrics reference
 
 Each daemon serves these metrics at `/metrics` in the OpenMetrics format. To scrape them, see
-[Monitor with Prometheus and OpenTelemetry](../guides/alerts.md).
+[Monitor Gantry and get alerts](../guides/alerts.md).
 
 Per-container metrics also have the labels `id`, `name` and `image`, and `container_label_*` labels for the application
 and service, as in cAdvisor. Only managers report the cluster and job metrics.
