@@ -275,7 +275,7 @@ impl Writer<'_> {
 impl Drop for Writer<'_> {
     fn drop(&mut self) {
         for docker in self.fixture.nodes.all().iter().filter(|_| std::thread::panicking()) {
-            for name in docker.try_run(["ps", "--format", "{{.Names}}"]).out.lines() {
+            for name in docker.try_run(["ps", "--all", "--format", "{{.Names}}"]).out.lines() {
                 let log = docker.try_run(["logs", "--tail", "40", name]);
                 println!("--- {name} ---\n{}{}", log.out, log.err);
             }
