@@ -390,7 +390,9 @@ fn rabbitmq_without_log(fixture: &Fixture) {
     create(fixture, &RABBITMQ, "");
     write("before");
     let stop = "rabbitmqctl eval 'ok = supervisor:terminate_child(ra_systems_sup, quorum_queues).'";
-    Members::new(&fixture.nodes, "main_rabbitmq").sh(1, stop);
+    // The restart also finds the file that RabbitMQ does not sync, as after a power cut.
+    Members::new(&fixture.nodes, "main_rabbitmq")
+        .sh(1, &format!("truncate -c -s 0 /data/*-feature_flags; {stop}"));
     write("after");
     assert_eq!(Vec::from_iter(stored(fixture, &RABBITMQ)), ["after", "before"]);
 }
