@@ -16,7 +16,7 @@
 //! - Gantry extensions: [`job`], [`function`], [`handover`], [`http_ingress`], [`qos_class`], [`team`],
 //!   [`fault`], [`member`], [`plan`], [`backup`], [`history`], [`service_log`], [`eviction`].
 //! - Value formats: [`duration`], [`size`], [`rate`], [`time`], [`subnet`].
-//! - Go compatibility: [`json`], [`template`].
+//! - Go compatibility: [`boolean`], [`json`], [`template`].
 //!
 //! # Examples
 //!
@@ -31,6 +31,7 @@
 
 pub mod backoff;
 pub mod backup;
+pub mod boolean;
 pub mod build;
 pub mod cluster_volume;
 pub mod container;

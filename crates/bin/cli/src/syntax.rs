@@ -59,13 +59,11 @@ pub fn strict_map(what: &str, arguments: &[String]) -> Result<BTreeMap<String, S
 
 /// Parses a boolean like Go's `strconv.ParseBool`, except that an empty string is true.
 pub fn boolean(what: &str, text: &str) -> Result<bool> {
-    match text {
-        "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(Error::invalid(format!(
+    gantry_model::boolean::parse(text).or(text.is_empty().then_some(true)).ok_or_else(|| {
+        Error::invalid(format!(
             "invalid value for {what}: {text} (must be \"true\", \"1\", \"false\", or \"0\")"
-        ))),
-    }
+        ))
+    })
 }
 
 #[cfg(test)]

@@ -99,8 +99,7 @@ pub fn others(project: &Project, deployed: &[Service]) -> BTreeSet<String> {
 const IGNORE_ORPHANS: &str = "COMPOSE_IGNORE_ORPHANS";
 
 fn is_on(project: &Project, variable: &str) -> bool {
-    let value = project.variables.get(variable).map(String::as_str);
-    matches!(value, Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
+    project.variables.get(variable).and_then(|value| gantry_model::boolean::parse(value)) == Some(true)
 }
 
 /// Removes services that are no longer defined in the Compose files.

@@ -3,6 +3,7 @@
 use crate::error::{Result, invalid, parameter, rejected};
 use crate::request::{Filters, VolumeView};
 use crate::view::{ContainerView, HealthStatus};
+use gantry_model::boolean;
 use gantry_model::container::ContainerStatus;
 use jiff::Timestamp;
 use regex::bytes::{Regex, RegexBuilder};
@@ -98,7 +99,7 @@ pub(crate) fn check_containers(filters: &Filters) -> Result<()> {
                 "exited" => value.parse::<i32>().is_ok(),
                 "status" => status(value).is_some(),
                 "health" => matches!(value.as_str(), "none" | "starting" | "healthy" | "unhealthy"),
-                "is-task" => boolean(value).is_some(),
+                "is-task" => boolean::parse(value).is_some(),
                 "publish" | "expose" => port_range(value).is_some(),
                 _ => true,
             };
@@ -115,14 +116,6 @@ fn status(text: &str) -> Option<ContainerStatus> {
     [S::Created, S::Running, S::Paused, S::Restarting, S::Removing, S::Exited, S::Dead]
         .into_iter()
         .find(|status| status.as_str() == text)
-}
-
-fn boolean(text: &str) -> Option<bool> {
-    match text {
-        "1" | "true" | "True" | "t" => Some(true),
-        "0" | "false" | "False" | "f" => Some(false),
-        _ => None,
-    }
 }
 
 /// Parses `80`, `80-90`, `80/tcp` or `80-90/udp`.
@@ -201,7 +194,7 @@ fn one_key(
             None => v == "none",
             Some(health) => health.status.as_str() == v,
         }),
-        "is-task" => any(&|v| boolean(v) == Some(c.spec.program.labels.contains_key(TASK_LABEL))),
+        "is-task" => any(&|v| boolean::parse(v) == Some(c.spec.program.labels.contains_key(TASK_LABEL))),
         _ => true,
     }
 }
@@ -263,7 +256,7 @@ pub(crate) fn volume(v: &VolumeView, filters: &Filters, names: &NameFilter, used
                 "driver" => values.contains(&v.driver),
                 "label" => values.iter().all(|value| label_matches(&v.labels, value)),
                 "label!" => !values.iter().any(|value| label_matches(&v.labels, value)),
-                "dangling" => values.iter().any(|value| boolean(value) == Some(!used)),
+                "dangling" => values.iter().any(|value| boolean::parse(value) == Some(!used)),
                 _ => true,
             }
     })

@@ -122,10 +122,9 @@ pub(crate) fn origin(record: &Record) -> Origin {
 
 /// Parses a boolean option, accepting the same values as Docker.
 fn switch(options: &Options, key: &str) -> Result<Option<bool>> {
-    let read = |text: &String| match text.to_ascii_lowercase().as_str() {
-        "1" | "t" | "true" => Ok(true),
-        "0" | "f" | "false" => Ok(false),
-        _ => Err(parameter(format!("invalid log opt {key}: {text:?}; expected true or false"))),
+    let read = |text: &String| {
+        gantry_model::boolean::parse(text)
+            .ok_or_else(|| parameter(format!("invalid log opt {key}: {text:?}; expected true or false")))
     };
     options.get(key).map(read).transpose()
 }

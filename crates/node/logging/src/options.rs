@@ -53,7 +53,7 @@ impl<'a> Options<'a> {
     }
 
     pub fn switch(&mut self, key: &'static str) -> Result<Option<bool>> {
-        self.read(key, "true or false", switch)
+        self.read(key, "true or false", gantry_model::boolean::parse)
     }
 
     pub fn size(&mut self, key: &'static str) -> Result<Option<u64>> {
@@ -84,14 +84,5 @@ impl<'a> Options<'a> {
     pub fn finish(self, driver: &str) -> Result<()> {
         let unknown = |key: &str| Err(Error::Unknown { key: key.to_owned(), driver: driver.to_owned() });
         self.0.into_keys().next().map_or(Ok(()), unknown)
-    }
-}
-
-/// Parses a boolean, accepting the same values as Docker.
-pub(crate) fn switch(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "1" | "t" | "true" => Some(true),
-        "0" | "f" | "false" => Some(false),
-        _ => None,
     }
 }

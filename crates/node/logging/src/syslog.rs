@@ -68,8 +68,9 @@ fn tls(options: &mut Options<'_>) -> Result<Tls> {
         _ => return Err(invalid("syslog-tls-cert", "must be set together with syslog-tls-key")),
     };
     // Docker skips verification for any value of this option. We honor "false".
-    let takes_any =
-        options.raw("syslog-tls-skip-verify").is_some_and(|text| crate::options::switch(text) != Some(false));
+    let takes_any = options
+        .raw("syslog-tls-skip-verify")
+        .is_some_and(|text| gantry_model::boolean::parse(&text.to_ascii_lowercase()) != Some(false));
     Ok(Tls { authority: options.path("syslog-tls-ca-cert"), own, takes_any, ..Tls::default() })
 }
 

@@ -42,9 +42,8 @@ pub(crate) fn address(text: &str) -> Result<IpAddr> {
 pub(crate) fn flag(spec: &NetworkSpec, option: &str, default: bool) -> Result<bool> {
     match spec.options.get(option).map(String::as_str) {
         None | Some("") => Ok(default),
-        Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),
-        Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(false),
-        Some(other) => Err(invalid(format!("failed to parse {option} value {other:?} as a boolean"))),
+        Some(other) => gantry_model::boolean::parse(other)
+            .ok_or_else(|| invalid(format!("failed to parse {option} value {other:?} as a boolean"))),
     }
 }
 

@@ -125,9 +125,9 @@ impl Query {
     /// Returns [`QueryError::NotSwitch`] for any other value that Go's `strconv.ParseBool` rejects.
     pub fn strict_flag(&self, name: &str) -> Result<bool, QueryError> {
         match self.get(name).unwrap_or("") {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-            "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-            value => Err(QueryError::NotSwitch { name: name.to_owned(), value: value.to_owned() }),
+            "" => Ok(false),
+            value => gantry_model::boolean::parse(value)
+                .ok_or_else(|| QueryError::NotSwitch { name: name.to_owned(), value: value.to_owned() }),
         }
     }
 

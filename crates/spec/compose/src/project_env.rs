@@ -111,8 +111,7 @@ fn add_env_files(
     }
     let mut files: Vec<String> = files.iter().map(|file| path::join(&request.dir, file)).collect();
     let disabled = host.variables().remove("COMPOSE_DISABLE_ENV_FILE");
-    let disabled =
-        disabled.is_some_and(|value| matches!(value.as_str(), "1" | "t" | "T" | "true" | "TRUE" | "True"));
+    let disabled = disabled.as_deref().and_then(gantry_model::boolean::parse) == Some(true);
     if files.is_empty() && !disabled {
         let default = path::join(dir, ".env");
         files.extend(host.read(&default).is_ok().then_some(default));

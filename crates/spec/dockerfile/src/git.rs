@@ -1,8 +1,8 @@
 //! Parses Git URLs into a repository, ref and subdirectory.
 
-use crate::boolean;
 use crate::error::{InvalidGitQuery, InvalidStep, shown};
 use crate::path;
+use gantry_model::boolean;
 use gantry_model::url::without_secrets;
 
 /// A Git source of `ADD`.

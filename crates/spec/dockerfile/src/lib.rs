@@ -49,7 +49,6 @@
 //! - The crate is deterministic and synchronous. It performs no I/O and does not read the clock.
 //! - Dockerfiles are untrusted. Parsing takes linear time, and all later work is bounded by `budget::Budget`.
 
-mod boolean;
 mod budget;
 mod changes;
 pub mod error;

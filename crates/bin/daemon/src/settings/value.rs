@@ -63,11 +63,7 @@ pub(super) fn checked(value: &str, is_valid: bool, expected: &'static str) -> Re
 }
 
 pub(crate) fn boolean(value: &str) -> Result<bool, Expected> {
-    match value {
-        "true" | "1" => Ok(true),
-        "false" | "0" => Ok(false),
-        _ => Err(Expected("true or false")),
-    }
+    gantry_model::boolean::parse(value).ok_or(Expected("true or false"))
 }
 
 pub(crate) fn positive(value: &str) -> Result<u32, Expected> {

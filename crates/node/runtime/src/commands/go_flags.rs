@@ -121,11 +121,10 @@ fn read(argument: &str) -> Result<Rewrite> {
     let (name, value) = body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
     let is_switch = SWITCHES.contains(&name);
     if let Some(value) = value.filter(|_| is_switch) {
-        // The values accepted by Go's strconv.ParseBool.
-        return match value {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Rewrite::As(format!("--{name}"))),
-            "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Rewrite::Nothing),
-            _ => Err(Error::Usage(format!("invalid boolean value {value:?} for --{name}"))),
+        return match gantry_model::boolean::parse(value) {
+            Some(true) => Ok(Rewrite::As(format!("--{name}"))),
+            Some(false) => Ok(Rewrite::Nothing),
+            None => Err(Error::Usage(format!("invalid boolean value {value:?} for --{name}"))),
         };
     }
     let known = is_switch || VALUES.contains(&name);

@@ -1,6 +1,7 @@
 //! Parsing and formatting of `--security-opt`.
 
 use super::{Invalid, invalid};
+use gantry_model::boolean;
 use gantry_model::container::{LabelOptions, Seccomp, SecurityOptions};
 
 /// Parses `--security-opt` values.
@@ -21,8 +22,12 @@ pub fn security_options(options: &[String]) -> Result<SecurityOptions, Invalid> 
             None => return Err(invalid(format!("invalid --security-opt 1: {option:?}"))),
         };
         match (key, value) {
-            ("no-new-privileges", value) => read.no_new_privileges = Some(boolean(value).ok_or_else(bad)?),
-            ("writable-cgroups", value) => read.writable_cgroups = Some(boolean(value).ok_or_else(bad)?),
+            ("no-new-privileges", value) => {
+                read.no_new_privileges = Some(boolean::parse(value).ok_or_else(bad)?);
+            }
+            ("writable-cgroups", value) => {
+                read.writable_cgroups = Some(boolean::parse(value).ok_or_else(bad)?);
+            }
             ("seccomp", "unconfined") => read.seccomp = Some(Seccomp::Unconfined),
             ("seccomp", "builtin") => read.seccomp = Some(Seccomp::Default),
             ("seccomp", profile) if profile.trim_start().starts_with('{') => {
@@ -68,15 +73,6 @@ pub(super) fn shown(options: &SecurityOptions) -> Vec<String> {
         Some(Seccomp::Profile(profile)) => all.push(format!("seccomp={profile}")),
     }
     all
-}
-
-/// Parses a boolean like Go's `strconv.ParseBool`.
-fn boolean(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

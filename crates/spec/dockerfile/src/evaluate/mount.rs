@@ -1,11 +1,11 @@
 //! Evaluates `RUN --mount` options, whose values can contain variables.
 
 use super::{Evaluator, fail};
-use crate::boolean;
 use crate::error::{Error, InvalidInstruction, InvalidMount, InvalidPlan, shown};
 use crate::instruction::SourceText;
 use crate::path;
 use crate::step::{Access, Mount, MountKind, Sharing, Source};
+use gantry_model::boolean;
 use gantry_model::size;
 use gantry_model::suggest;
 

@@ -1,9 +1,9 @@
 //! Parses `RUN` and its flags.
 
 use super::{command::command_line, flags::Flags};
-use crate::boolean;
 use crate::error::{InvalidFlag, InvalidInstruction, InvalidMount, shown};
 use crate::instruction::{Device, Heredoc, Network, Run, Security};
+use gantry_model::boolean;
 use gantry_model::suggest;
 
 /// Reads the arguments of `RUN`.
