@@ -238,6 +238,8 @@ impl Writer<'_> {
 
     /// Rotates the password, and asserts that no write fails and that the old URL stops working.
     fn rotate(&mut self) {
+        // A write that began during an earlier restart may have yet to time out.
+        self.await_writes("before a rotation");
         let failed = || std::fs::read_to_string(self.fixture.nodes.path("writer/failed")).unwrap_or_default();
         let (before, old) = (failed(), client(self.fixture, "echo $URL", "").expect("the URL"));
         build(self.fixture, "addon rotate-password main");
