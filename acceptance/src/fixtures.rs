@@ -89,6 +89,13 @@ pub fn micromamba() -> Result<(), &'static str> {
     require(has_micromamba() || std::env::var_os("CI").is_some_and(|value| value == "true"), NO_MICROMAMBA)
 }
 
+/// Checks that the Rust compiler has the standard library for a target.
+pub fn rust_target(triple: &str) -> Result<(), &'static str> {
+    let output = Command::new("rustc").args(["--print", "target-libdir", "--target", triple]).output();
+    let exists = output.is_ok_and(|it| Path::new(String::from_utf8_lossy(&it.stdout).trim()).exists());
+    require(exists, "needs rustup target add")
+}
+
 fn has_micromamba() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|directory| directory.join("micromamba").exists())

@@ -15,7 +15,8 @@ const CASES: &[Case<()>] = &[
     full("systemd", |()| boot("systemd")),
     full("kubernetes", |()| boot("kubernetes")),
     full("package", |()| boot("package")),
-    full("package-arm64", |()| boot("package-arm64")),
+    full("package-arm64", |()| boot("package-arm64"))
+        .requires(|| acceptance::fixtures::rust_target("aarch64-unknown-linux-gnu")),
 ];
 
 /// Registers the tests of this area. Software emulation occupies two CPUs, and the guests share a build

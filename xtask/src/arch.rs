@@ -3,7 +3,7 @@
 use crate::apt::Apt;
 use crate::package::tree::Tree;
 use crate::packages::{self, Package};
-use crate::{Outcome, build, printed};
+use crate::{Outcome, build, printed, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -82,9 +82,10 @@ impl Arch {
 
     /// Makes a cargo command compile and link for this architecture, and installs the tools for that.
     pub fn use_cross_tools(self, command: &mut Command) -> Outcome {
+        add_rust_target(&self.triple())?;
         self.install_cross_tools()?;
         let linker = format!("CARGO_TARGET_{}_LINKER", self.triple().to_uppercase().replace('-', "_"));
-        command.env("RUSTC", self.rustc()?).env(linker, self.tool("gcc"));
+        command.env(linker, self.tool("gcc"));
         Ok(())
     }
 
@@ -99,36 +100,6 @@ impl Arch {
             Package { name: &self.libc_package(), shown_by: &[&format!("/usr/{cpu}-linux-gnu/lib/libc.a")] },
             Package { name: "qemu-user", shown_by: &[&format!("/usr/bin/qemu-{cpu}")] },
         ])
-    }
-
-    /// Returns the default Rust compiler if it has this target. Otherwise returns Debian forky's, which is
-    /// unpacked into `target/tools` on first use.
-    pub fn rustc(self) -> Result<PathBuf, String> {
-        let default = PathBuf::from(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
-        let query = ["--print", "target-libdir", "--target", &self.triple()];
-        if Path::new(printed(Command::new(&default).args(query))?.trim()).exists() {
-            return Ok(default);
-        }
-        let directory = build::target().join("tools").join(format!("rust-{}", self.name));
-        let rustc = directory.join("rustc");
-        if rustc.exists() {
-            return Ok(rustc);
-        }
-        eprintln!(
-            "xtask: using the Rust compiler of Debian forky; to use your own, run: rustup target add {}",
-            self.triple()
-        );
-        let tree = Tree::fresh(directory)?;
-        // Downloaded without its dependencies, rustc uses the host's linker.
-        Apt::new("forky", HOST)?.unpack(&["rustc"], &["libstd-rust-dev"], &tree)?;
-        Apt::new("forky", self)?.unpack(&["libstd-rust-dev"], &[], &tree)?;
-        // The compiler needs forky's C library. LD_LIBRARY_PATH would also affect the linker.
-        let script = format!(
-            "#!/bin/sh\nusr=${{0%/*}}/usr\nlib=$usr/lib/{}-linux-gnu\n\
-             exec \"$lib\"/ld-linux-*.so.? --library-path \"$lib\" \"$usr/bin/rustc\" --sysroot \"$usr\" \"$@\"\n",
-            HOST.cpu
-        );
-        install_wrapper(&tree, script, rustc)
     }
 
     /// Returns QEMU's emulator of a whole machine, which is unpacked into `target/tools` on first use.
@@ -147,13 +118,18 @@ impl Arch {
              \"$usr/bin/qemu-system-{}\" -L \"$usr/share/qemu\" -L \"$usr/share/seabios\" \"$@\"\n",
             HOST.cpu, self.cpu
         );
-        install_wrapper(&tree, script, qemu)
+        // The script appears last, so it also marks the tree as complete.
+        tree.write("wrapper", script)?;
+        printed(Command::new("chmod").arg("755").arg(tree.path("wrapper")))?;
+        build::place(&tree.path("wrapper"), &qemu).map(|()| qemu)
     }
 }
 
-/// Writes the script that starts an unpacked program. It appears last, so it also marks the tree as complete.
-fn install_wrapper(tree: &Tree, script: String, path: PathBuf) -> Result<PathBuf, String> {
-    tree.write("wrapper", script)?;
-    printed(Command::new("chmod").arg("755").arg(tree.path("wrapper")))?;
-    build::place(&tree.path("wrapper"), &path).map(|()| path)
+/// Installs Rust's standard library for a target with rustup, unless the compiler has it.
+pub fn add_rust_target(triple: &str) -> Outcome {
+    let libraries = printed(Command::new("rustc").args(["--print", "target-libdir", "--target", triple]))?;
+    if Path::new(libraries.trim()).exists() {
+        return Ok(());
+    }
+    run(Command::new("rustup").args(["target", "add", triple]))
 }

@@ -1,8 +1,8 @@
 //! `cargo xtask client`: builds the executable that has only the client.
 
-use crate::arch::{Arch, HOST};
+use crate::arch::{Arch, HOST, add_rust_target};
 use crate::build::{self, Profile};
-use crate::{Outcome, cargo, create_directory, packages, printed, run};
+use crate::{Outcome, cargo, create_directory, packages, run};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -33,10 +33,7 @@ pub fn for_linux(profile: Profile, arch: Arch) -> Result<PathBuf, String> {
 
 /// Builds the client for Macs with Apple silicon.
 pub fn for_macos(profile: Profile) -> Result<PathBuf, String> {
-    let libraries = printed(Command::new("rustc").args(["--print", "target-libdir", "--target", MACOS]))?;
-    if !std::path::Path::new(libraries.trim()).exists() {
-        run(Command::new("rustup").args(["target", "add", MACOS]))?;
-    }
+    add_rust_target(MACOS)?;
     let tools = build::target().join("tools").join(ZIG_PACKAGES.join("-").replace("==", "-"));
     if !tools.join("bin/cargo-zigbuild").exists() {
         packages::install(&[packages::PIP])?;

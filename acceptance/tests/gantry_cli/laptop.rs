@@ -13,7 +13,8 @@ pub const CASES: &[Case<Nodes>] =
 
 pub const BUILD_CASES: &[Case<()>] = &[
     full("the client alone says which commands need a server", without_server),
-    full("the client for macOS builds", for_macos),
+    full("the client for macOS builds", for_macos)
+        .requires(|| acceptance::fixtures::rust_target("aarch64-apple-darwin")),
 ];
 
 /// A home directory whose `ssh` reaches the first node. Each login adds a line to the file `logins`.

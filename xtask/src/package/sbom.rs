@@ -113,7 +113,7 @@ impl Sbom {
             licence: licence.to_owned(),
             ..Component::default()
         };
-        let rustc = printed(Command::new(arch.rustc()?).arg("--version"))?;
+        let rustc = printed(Command::new("rustc").arg("--version"))?;
         let rust = rustc.split(' ').nth(1).unwrap_or_default();
         self.add(
             shipped(),
